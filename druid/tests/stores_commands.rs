@@ -438,6 +438,12 @@ fn copy_errors_include_a_remedy() {
     let report = json(&succeed(&mut copy(&empty, &to, &["--output=json"])));
     let warning = report["warning"].as_str().unwrap();
     assert!(warning.contains("--source-store-prefix"), "{warning}");
+
+    // The Job of a copy task has this variable.
+    let mut in_task = copy(&empty, &to, &[]);
+    let output = in_task.env("REQUIRE_SNAPSHOTS", "true").output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("spec.sourceStore"));
 }
 
 #[test]

@@ -6,6 +6,7 @@
 //! - A missing Secret is reported for every provider, and the Job waits for it. etcd-druid checks only Local stores.
 //! - A copy from or to ECS gets its credentials. Two ECS stores with different credentials are reported as an error.
 //!   etcd-druid creates a Job without credentials, which fails.
+//! - A copy from an empty source fails, unless the task waits for a final snapshot.
 //! - The Job of a succeeded task is not recreated after its deletion.
 //! - The Job of a refused copy is recreated once the task accepts data loss.
 //! - A foreign Job with the same name is reported and not touched.

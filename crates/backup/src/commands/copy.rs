@@ -71,6 +71,9 @@ pub struct Args {
     /// Timeout for --wait-for-final-snapshot; 0 waits indefinitely
     #[arg(long, value_name = "DURATION", default_value = "0s")]
     wait_for_final_snapshot_timeout: GoDuration,
+    /// Fail if the source has no snapshots. Default: print a warning
+    #[arg(long, env = "REQUIRE_SNAPSHOTS")]
+    require_snapshots: bool,
     /// Copy even if the destination has backups that the source never had; those that conflict with the copy are deleted
     #[arg(long)]
     accept_loss: bool,
@@ -83,6 +86,8 @@ pub struct Args {
 pub enum CopyError {
     #[error("--max-parallel-copy-operations must be at least 1")]
     ZeroParallelism,
+    #[error("{EMPTY_SOURCE} (spec.sourceStore of an EtcdCopyBackupsTask)")]
+    EmptySource,
     #[error("source: {0}")]
     OpenSource(StoreSelectionError),
     #[error("destination: {0}")]
@@ -144,6 +149,10 @@ async fn copied(args: &Args) -> Result<CopySummary, CopyError> {
     let to = to_flags.open(&Env::of_process());
     let to = to.map_err(CopyError::OpenDestination)?;
     let (source, complete) = listing(&from, args).await?;
+    if args.require_snapshots && source.snapshots().is_empty() {
+        return Err(CopyError::EmptySource);
+    }
+
     let limits = Limits {
         streams: usize::try_from(args.max_backups_to_copy).ok(),
         age: u32::try_from(args.max_backup_age)
@@ -161,7 +170,7 @@ async fn copied(args: &Args) -> Result<CopySummary, CopyError> {
     )
     .await?;
     if source.snapshots().is_empty() {
-        report.warn(EMPTY_SOURCE_WARNING);
+        report.warn(EMPTY_SOURCE);
     } else if !complete {
         let waited = args.wait_for_final_snapshot_timeout;
         report.warn(&format!(
@@ -173,7 +182,7 @@ async fn copied(args: &Args) -> Result<CopySummary, CopyError> {
 }
 
 /// An empty source deserves a warning, because a misspelled source looks the same.
-const EMPTY_SOURCE_WARNING: &str =
+const EMPTY_SOURCE: &str =
     "the source has no snapshots: check --source-store-container and --source-store-prefix";
 
 /// Lists the source, after waiting for a final snapshot if requested. The flag is `false` if the wait timed out.

@@ -182,6 +182,9 @@ const HOME: &str = "home";
 /// The flag of `druid copy`.
 const ACCEPT_LOSS: &str = "--accept-loss";
 
+/// An environment variable, because etcd-backup-restore would reject the flag of `druid copy`.
+const REQUIRE_SNAPSHOTS: &str = "REQUIRE_SNAPSHOTS";
+
 /// The value of the component label of these Jobs.
 pub const COPY_JOB: &str = "etcd-copy-backups-job";
 
@@ -310,6 +313,15 @@ fn environment(spec: &CopySpec) -> Vec<EnvVar> {
     }
     if let Ok(Some(secret)) = spec.ecs_secret() {
         all.extend(store::ecs_credentials(secret));
+    }
+    // A misspelled source looks like an empty one, and a cluster would start empty on its copy. Gardener's migration
+    // waits for a final snapshot, and must continue with whatever exists after the timeout.
+    if !spec.wait.is_some_and(|wait| wait.enabled) {
+        all.push(EnvVar {
+            name: REQUIRE_SNAPSHOTS.to_owned(),
+            value: Some("true".to_owned()),
+            value_from: None,
+        });
     }
     for (name, value) in &spec.env {
         if all.iter().all(|it| it.name != *name) {

@@ -106,7 +106,7 @@ const JOB: &str = "Job";
 const ROLE: &str = "Role";
 const SET: &str = "StatefulSet";
 
-pub const FIELDS: [Deviation; 52] = [
+pub const FIELDS: [Deviation; 53] = [
     // With etcd-druid, a Job's pod counts as a member, which allows one eviction too many.
     added(
         BUDGET,
@@ -129,6 +129,12 @@ pub const FIELDS: [Deviation; 52] = [
         SET,
         "/spec/template/spec/containers/1/env/*",
         r#"{"name":"RESTORE_WINDOW","value":"24h"}"#,
+    ),
+    // A copy from a misspelled source must not succeed.
+    added(
+        JOB,
+        "/spec/template/spec/containers/0/env/*",
+        r#"{"name":"REQUIRE_SNAPSHOTS","value":"true"}"#,
     ),
     // Scratch volumes do not block the cluster autoscaler: `eviction.rs`.
     added(SET, EVICTABLE, r#""etcd-home,backup-restore-home""#),

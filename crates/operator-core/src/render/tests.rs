@@ -1079,13 +1079,19 @@ fn copy_job_gets_an_identity_but_no_api_token() {
     let pod = job.unwrap().spec.unwrap().template.spec.unwrap();
     assert_eq!(pod.service_account_name.as_deref(), Some("main"));
     assert_eq!(pod.automount_service_account_token, Some(false));
-    let values: String = pod.containers[0]
-        .env
-        .iter()
-        .flatten()
-        .filter_map(|it| it.value.clone())
+    let variables = pod.containers[0].env.iter().flatten();
+    let variables: Vec<_> = variables
+        .map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or_default()))
         .collect();
-    assert_eq!(values, "cch");
+    assert_eq!(
+        variables,
+        [
+            "SOURCE_STORAGE_CONTAINER=c",
+            "STORAGE_CONTAINER=c",
+            "REQUIRE_SNAPSHOTS=true",
+            "GCE_METADATA_HOST=h"
+        ]
+    );
 }
 
 #[test]
