@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use test_support::etcd::Release;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
+use test_support::operator::etcd::block;
 use test_support::sidecar::{Pods, get, is_alive, send};
 use test_support::wait::until;
 
@@ -40,6 +41,38 @@ fn bare(release: Release) -> Duration {
     etcd.kill().unwrap();
     etcd.wait().unwrap();
     took
+}
+
+#[test]
+fn a_member_is_not_ready_before_its_authentication_is_enabled() {
+    let mut pods = Pods::new(V3_5_27, 1);
+    let passwords = pods.dir.path().join("passwords");
+    let member = &mut pods.members[0];
+    member.server_args.extend([
+        "--auth-enabled=true".to_owned(),
+        format!("--auth-passwords={}", passwords.display()),
+    ]);
+
+    // Without the passwords, the sidecar cannot enable authentication.
+    member.start();
+    until("etcd serves", || {
+        member.log("etcd").contains("etcd is ready")
+    });
+    assert!(!member.is_ready());
+
+    fs::create_dir(&passwords).unwrap();
+    for user in ["root", "druid-system"] {
+        fs::write(passwords.join(user), "secret").unwrap();
+    }
+    member.await_ready();
+    let read = block(async {
+        let anonymous = druid_etcd::Client::new(member.client_url().parse().unwrap(), None);
+        anonymous
+            .unwrap()
+            .get(b"key", false, Duration::from_secs(10))
+            .await
+    });
+    assert!(read.unwrap_err().is_access_denied());
 }
 
 #[test]

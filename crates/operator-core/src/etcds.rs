@@ -71,4 +71,4 @@ pub use snapshot::{
 };
 pub use template_hash::{pod_spec_hash, template_hash};
 pub use upgrade_slots::{UpgradeProgress, UpgradeSlots, is_progressing};
-pub use voters::{MemberEvidence, protect_voters};
+pub use voters::{MemberEvidence, may_vote, protect_voters};

@@ -96,6 +96,7 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
         history::note(inputs, &members, &mut status, &mut timing);
         conditions(inputs, &members, &mut timing)
     };
+    auth::withhold_readiness(inputs, &mut found);
     let ready = |it: &Finding| it.kind == Kind::AllMembersReady && it.status == Truth::True.word();
     let all_ready = found.iter().any(ready);
     let is_bootstrapping = bootstrap::note(inputs, all_ready, &mut status, now);

@@ -184,6 +184,7 @@ fn pods(name: &str, count: u16) -> BTreeMap<String, Pod> {
     let pod = Pod {
         revision: Some("r1".to_owned()),
         containers_ready: false,
+        is_etcd_ready: false,
         is_scheduled: true,
     };
     (0..count)
@@ -221,6 +222,7 @@ fn inputs_of(case: &str, folder: &Path, etcd: &Etcd) -> StatusInputs {
         held: None,
         bootstrap_pending: false,
         version_change_pending: false,
+        requires_authentication: false,
         backup: backup(etcd, &leases),
         leases: member_leases(&leases),
         stateful_set: match golden.etcd {

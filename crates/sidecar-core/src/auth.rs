@@ -5,6 +5,8 @@
 //!
 //! Each step follows from the users in the database, so an interrupted change resumes on any leader.
 
+pub mod service_gate;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -12,6 +14,7 @@ use druid_backup_core::auth::StoredUsers;
 use druid_upgrade::etcd::version::Version;
 use druid_util::lines::excerpt;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// The name of etcd's administrator, and of its role.
 pub const ROOT: &str = "root";
@@ -146,6 +149,10 @@ pub enum AuthProgress {
 impl AuthReport {
     pub fn of(annotations: &BTreeMap<String, String>) -> Option<Self> {
         serde_json::from_str(annotations.get(REPORT)?).ok()
+    }
+
+    pub fn from_lease(lease: &Value) -> Option<Self> {
+        serde_json::from_str(lease["metadata"]["annotations"][REPORT].as_str()?).ok()
     }
 
     /// Returns whether a follower executes a step itself. The leader's database does not show the follower's empty password.

@@ -9,6 +9,7 @@ use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_etcd::compare::hash_timeout;
 use druid_etcd::{hashing, observe};
 use druid_etcd_format::Revision;
+use druid_sidecar_core::auth::service_gate;
 use druid_sidecar_core::initialize::Mode;
 use druid_sidecar_core::metrics::Gauge;
 use druid_sidecar_core::recovery::test_restore::{
@@ -23,6 +24,7 @@ use serde_json::{Value, json};
 use thiserror::Error;
 use tokio::sync::watch;
 
+use super::auth::service_gate::ServiceGate;
 use super::clients::Clients;
 use super::delegate::{self, Delegate};
 use super::initialization::{Initialization, StartRequest};
@@ -61,6 +63,7 @@ pub(crate) struct Api {
     /// The UID of the member Lease, from the relay's watch.
     pub(crate) lease_uid: watch::Sender<Option<String>>,
     pub(crate) initialization: Arc<Initialization>,
+    pub(crate) service_gate: ServiceGate,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) refresh: Refresh,
     pub(crate) snapshots: Option<Arc<MemberSnapshots>>,
@@ -101,6 +104,10 @@ impl Api {
             "/initialization/status" => {
                 serve::text(StatusCode::OK, self.initialization.status().to_string())
             }
+            service_gate::ROUTE => match self.service_gate.check().await {
+                Ok(()) => serve::empty(StatusCode::OK),
+                Err(why) => serve::text(StatusCode::SERVICE_UNAVAILABLE, why.to_string()),
+            },
             "/config" => self.config().await,
             "/config/mounted" => match self.source.text() {
                 Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),

@@ -3,6 +3,8 @@
 //!
 //! Only the database file shows an empty password while authentication is disabled, and reading it adds no raft entry.
 
+pub(crate) mod service_gate;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -45,6 +47,10 @@ pub(crate) struct AuthArgs {
 }
 
 impl AuthArgs {
+    pub(super) fn is_required(&self) -> bool {
+        self.auth_enabled == Some(true)
+    }
+
     pub(super) fn credentials(&self) -> Option<Credentials> {
         let directory = self.auth_passwords.as_ref()?;
         let read = |name: &str| {
@@ -201,10 +207,7 @@ impl AuthWatcher {
                 .ok_or("several members require Leases")?;
             let lease = api.lease(&name.0, DEADLINE).await?;
             if LeaseState::of(&lease).ran() == RunHistory::Before {
-                reports.push(AuthReport::of(
-                    &serde_json::from_value(lease["metadata"]["annotations"].clone())
-                        .unwrap_or_default(),
-                ));
+                reports.push(AuthReport::from_lease(&lease));
             }
         }
         Ok(reports)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use druid_common::clock;
 use druid_etcd_format::data_dir::ClusterId;
+use druid_sidecar_core::auth::service_gate;
 use druid_sidecar_core::backup_report::{FAILURE, standing_patch};
 use druid_sidecar_core::initialize::LeaseInstruction;
 use druid_sidecar_core::lease::{self, Heartbeat};
@@ -29,6 +30,7 @@ pub(crate) struct Reports {
     pub(crate) maintenance: Arc<Monitor>,
     pub(crate) data: Arc<OnDisk>,
     pub(crate) snapshots: Option<Arc<MemberSnapshots>>,
+    pub(crate) requires_authentication: bool,
     /// Receives the instruction in the Lease once per period.
     pub(crate) instruction: watch::Sender<LeaseInstruction>,
 }
@@ -103,6 +105,8 @@ async fn renew_member_lease(
     };
     let mut patch = lease::heartbeat(&beat, clock::now());
     reports.maintenance.report(&status, &mut patch);
+    let authentication = service_gate::heartbeat_patch(reports.requires_authentication);
+    lease::annotate(&mut patch, &authentication);
     // etcd lists members only with quorum, so a member that is cut off or removed keeps its mark.
     if own.is_some() {
         let shared = Shared::observe(&config.name, ClusterId(status.cluster), &members);

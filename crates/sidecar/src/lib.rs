@@ -250,10 +250,11 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
         instruction,
         data: Arc::clone(&initialization.parts().data),
         snapshots: snapshots.clone(),
+        requires_authentication: args.auth.is_required(),
     };
     shared.start(args, schedule, reports, &delegate, &mut tasks);
     let lease_updates = shared.report_snapshots(args, snapshots.as_ref());
-    let api = shared.api(delegate, initialization, snapshots.clone(), refresh);
+    let api = shared.api(args, delegate, initialization, snapshots.clone(), refresh);
     let api = Arc::new(api);
     tasks.spawn(recovery::supervise_replay(Arc::clone(&api)));
     if args.enable_member_lease_renewal {
@@ -359,6 +360,7 @@ struct Shared {
 impl Shared {
     fn api(
         &self,
+        args: &Args,
         delegate: Arc<Delegate>,
         initialization: Arc<Initialization>,
         snapshots: Option<Arc<MemberSnapshots>>,
@@ -369,6 +371,12 @@ impl Shared {
             source: self.source.clone(),
             clients: Arc::clone(&self.clients),
             lease_uid: <_>::default(),
+            service_gate: auth::service_gate::ServiceGate {
+                is_required: args.auth.is_required(),
+                database: self.clients.database.clone().unwrap_or_default(),
+                source: self.source.clone(),
+                leases: Arc::clone(&self.leases),
+            },
             initialization,
             leadership: self.leadership.clone(),
             snapshots,

@@ -177,6 +177,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
         .map_err(|source| StartError::Spawn { binary, source })?;
     tracing::info!(pid = child.pid, "etcd was started");
     let probe = Probe::start(args, &settings);
+    watch_service_gate(sidecar, Arc::clone(&probe));
     watch_volume(&settings.data_dir, Arc::clone(&probe), stop_sender.clone());
     let serving = Serving {
         listener,
@@ -279,6 +280,13 @@ fn finish(
     }
     tracing::info!(?end, code = exit_record.code, "etcd exited");
     Ok(exit_record.code)
+}
+
+fn watch_service_gate(sidecar: Sidecar, probe: Arc<Probe>) {
+    tokio::spawn(async move {
+        sidecar.pass_service_gate().await;
+        probe.set_gate_passed();
+    });
 }
 
 /// Follows the sidecar's requests to leave the Service or to stop. Polls on a thread of its own, so that a hanging disk

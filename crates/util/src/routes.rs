@@ -100,6 +100,7 @@ pub const ROUTES: &[Route] = {
         route(Sidecar, "/backup/restorable", AuthenticatedOrLeaseReader, "Runs a test restore of the latest backup"),
         route(Sidecar, "/initialization/start", AuthenticatedOrPod, "Prepares the data directory of a stopped etcd"),
         route(Sidecar, "/initialization/status", AuthenticatedOrPod, "Returns the result of that preparation"),
+        route(Sidecar, "/initialization/authentication", AuthenticatedOrPod, "Reports whether the member waits for `spec.auth` to take effect"),
         route(StartEtcd, "/readyz", Anyone, "Reports whether the member serves clients"),
         route(StartEtcd, "/stop", CertificateOrPod, "Stops etcd"),
         route(Operator, "/healthz", Anyone, "Reports that the operator runs"),
@@ -173,7 +174,12 @@ mod tests {
         "/backup/restorable/point",
     ];
     const PLAN: [&str; 1] = ["/backup/restorable"];
-    const LIFECYCLE: [&str; 3] = ["/initialization/start", "/initialization/status", "/stop"];
+    const LIFECYCLE: [&str; 4] = [
+        "/initialization/start",
+        "/initialization/status",
+        "/initialization/authentication",
+        "/stop",
+    ];
 
     #[test]
     fn an_outsider_needs_a_certificate_for_every_route_that_does_work() {

@@ -151,6 +151,36 @@ fn an_adopted_cluster_keeps_its_users_and_follows_the_root_password() {
     );
 }
 
+#[test]
+fn a_new_cluster_never_serves_an_anonymous_client_through_its_service() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "authenticated-start");
+    let create = [
+        "create",
+        "secret",
+        "generic",
+        "root",
+        "--from-literal=password=secret",
+    ];
+    ns.kubectl(&create);
+    let mut spec = ns.spec("main");
+    spec["auth"] = json!({ "rootPasswordSecretRef": { "name": "root" } });
+    ns.create("main", &spec);
+    await_reason(&ns, "AuthenticationPending");
+
+    let application = Application::new(&ns);
+    eventually("the Service denies anonymous clients", || {
+        let read = block(async { application.client("").get(b"key", false, TIMEOUT).await });
+        let error = read.expect_err("the Service serves an anonymous client");
+        error.is_access_denied().then_some(())
+    });
+    ns.await_ready("main");
+    assert_eq!(application.denials(), 9);
+}
+
 /// Logs in at the HTTP gateway, and returns the response.
 fn gateway_login(ns: &Namespace, shell: &Shell, secret: &str, flags: &str) -> String {
     let (tls, password) = (credentials(ns, secret), read(ns, "etcd-root")("password"));

@@ -74,7 +74,7 @@ impl MemberEvidence<'_> {
 }
 
 /// Returns whether kubelet reports a serving etcd in a pod that is staying, whatever its other containers do.
-pub(super) fn may_vote(pod: &Pod) -> bool {
+pub fn may_vote(pod: &Pod) -> bool {
     ready(pod) || (pod.metadata.deletion_timestamp.is_none() && is_etcd_ready(pod))
 }
 

@@ -7,10 +7,12 @@ use druid_upgrade::etcd::member::MemberName;
 use jiff::Timestamp;
 
 use super::StatusInputs;
+use super::quorum::has_no_endpoint;
 use crate::render::Spec;
 
 const KIND: Kind = Kind::AuthenticationReady;
 const DENIED: &str = "AccessDenied";
+const PENDING: &str = "AuthenticationPending";
 const DISABLED: &str = "AuthenticationDisabled";
 
 /// Updates the condition. `unusable` describes a Secret of `spec.auth` that the operator cannot use.
@@ -42,6 +44,32 @@ pub fn note(
             .or_else(|| progress(spec, &reports)),
     };
     merge(status, &[KIND], found.into_iter().collect(), now);
+}
+
+/// Keeps the Etcd from being ready while its members stay out of the client Service until authentication is enabled.
+pub(super) fn withhold_readiness(inputs: &StatusInputs, found: &mut [Finding]) {
+    let mut reports = inputs
+        .leases
+        .values()
+        .filter_map(|lease| lease.auth.as_ref());
+    let is_enabled = reports.any(|report| {
+        report.desired == Some(true)
+            && matches!(
+                report.progress,
+                AuthProgress::Applied | AuthProgress::Denied
+            )
+    });
+    if !inputs.requires_authentication || is_enabled || !has_no_endpoint(inputs) {
+        return;
+    }
+
+    let message = "The members stay out of the client Service until authentication is enabled";
+    for finding in found {
+        let is_readiness = [Kind::Ready, Kind::AllMembersReady].contains(&finding.kind);
+        if is_readiness && finding.status == Truth::True.word() {
+            *finding = Finding::new(finding.kind, Truth::Unknown, PENDING, message);
+        }
+    }
 }
 
 /// Returns whether `spec.auth` has been applied, and authentication is not known to be disabled.
@@ -134,7 +162,7 @@ fn progress(spec: &Spec, reports: &Reports<'_>) -> Option<Finding> {
                 .all(|it| it.0.map_or(!is_enabled, is_applied))
         {
             let message = "Waiting until all members run with spec.auth and its current passwords, after any version change";
-            Finding::new(KIND, Truth::Unknown, "AuthenticationPending", message)
+            Finding::new(KIND, Truth::Unknown, PENDING, message)
         } else if is_enabled {
             Finding::new(
                 KIND,

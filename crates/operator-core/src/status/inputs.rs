@@ -81,6 +81,8 @@ pub struct StatusInputs {
     /// Whether an approved change of the etcd version is unfinished. The pod template gets the new version only after
     /// the preflight and the snapshot, so the pods alone do not show that.
     pub version_change_pending: bool,
+    /// Whether `spec.auth` enables authentication.
+    pub requires_authentication: bool,
     /// False if only the ConfigMap and a StatefulSet without replicas are created. The status then stays unchanged.
     pub runtime_components: bool,
     /// The backups; `None` without a store that has a provider.
@@ -219,6 +221,8 @@ pub struct Pod {
     pub revision: Option<String>,
     /// The `ContainersReady` condition.
     pub containers_ready: bool,
+    /// Whether the etcd container passes its readiness probe, which requires a quorum, in a pod that is not being deleted.
+    pub is_etcd_ready: bool,
     /// Whether the pod is bound to a node.
     pub is_scheduled: bool,
 }

@@ -7,7 +7,7 @@ use druid_upgrade::etcd::member::MemberId;
 use druid_util::duration::later;
 use jiff::SignedDuration;
 
-use super::inputs::StatusInputs;
+use super::inputs::{Pod, StatusInputs};
 use super::members::{Member, State, live_state};
 use super::scaling::is_scaling_out;
 use super::start_reports;
@@ -22,6 +22,7 @@ const START_GRACE: SignedDuration = SignedDuration::from_mins(2);
 const NO_LEADER: &str = "NoLeader";
 const NOT_FORMED: &str = "QuorumNotFormed";
 const LOST: &str = "QuorumLost";
+const PODS_NOT_READY: &str = "PodsNotReady";
 pub(crate) const NOT_CHECKED: &str = "NotChecked";
 
 /// Returns the condition for a status without members.
@@ -63,7 +64,7 @@ pub(super) fn ready(inputs: &StatusInputs, members: &[Member], timing: &mut Timi
 }
 
 /// Returns whether clients depend on the Etcd's own pods, and none of those is ready.
-fn has_no_endpoint(inputs: &StatusInputs) -> bool {
+pub(super) fn has_no_endpoint(inputs: &StatusInputs) -> bool {
     inputs.addresses.is_empty()
         && inputs.source.is_empty()
         && !inputs.pods.values().any(|it| it.containers_ready)
@@ -113,9 +114,28 @@ fn by_leases(inputs: &StatusInputs, members: &[Member]) -> Finding {
     } else if had_reason(inputs, NOT_CHECKED) || had_reason(inputs, NOT_FORMED) {
         // The Leases predate the hibernation.
         not_formed(Truth::Unknown)
+    } else if inputs.pods.values().any(serves_beside_failed_container) {
+        pods_not_ready(inputs)
     } else {
         lost()
     }
+}
+
+/// A sidecar that has crashed renews no Lease and relays no call, but its etcd keeps voting.
+fn serves_beside_failed_container(pod: &Pod) -> bool {
+    pod.is_etcd_ready && !pod.containers_ready
+}
+
+/// Kubelet's reports outlive a failed node, so they never make the condition true.
+fn pods_not_ready(inputs: &StatusInputs) -> Finding {
+    let truth = if has_no_endpoint(inputs) {
+        Truth::False
+    } else {
+        Truth::Unknown
+    };
+    let message = "etcd last reported a quorum to kubelet, but other containers keep its pods out of the client Service; \
+                   check the logs of the sidecars";
+    Finding::new(Kind::Ready, truth, PODS_NOT_READY, message)
 }
 
 /// A serving member has completed a quorum read. If no member serves, an election may be in progress.
@@ -128,7 +148,8 @@ fn by_answers(inputs: &StatusInputs, live: &ClusterState, timing: &mut Timing) -
     let had_quorum = before.is_some_and(|it| it.status == Truth::True.word());
     if !(had_quorum && !had_reason(inputs, NOT_CHECKED)
         || had_reason(inputs, LOST)
-        || had_reason(inputs, NO_LEADER))
+        || had_reason(inputs, NO_LEADER)
+        || had_reason(inputs, PODS_NOT_READY))
     {
         return not_formed(Truth::Unknown);
     }

@@ -30,6 +30,7 @@ fn inputs() -> StatusInputs {
     let pod = || Pod {
         revision: Some("r1".to_owned()),
         containers_ready: true,
+        is_etcd_ready: false,
         is_scheduled: true,
     };
     let lease = |ordinal: i64| MemberLease {
@@ -58,6 +59,7 @@ fn inputs() -> StatusInputs {
         held: None,
         bootstrap_pending: false,
         version_change_pending: false,
+        requires_authentication: false,
         backup: None,
         leases: (0..3)
             .map(|it| (MemberName(format!("e-{it}")), lease(it)))

@@ -1,5 +1,5 @@
 //! The readiness probe: etcd is ready while it serves a periodic linearizable read. `/readyz` also fails while
-//! the member is stopping or being defragmented, which takes it out of the client Service.
+//! the member waits for authentication, is stopping or is being defragmented, which keeps it out of the client Service.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -35,6 +35,7 @@ pub(crate) struct Probe {
     tls: Tls,
     ready: AtomicBool,
     ever: AtomicBool,
+    has_passed_gate: AtomicBool,
     stopping: AtomicBool,
     defragmenting: AtomicBool,
 }
@@ -57,6 +58,7 @@ impl Probe {
             },
             ready: AtomicBool::new(false),
             ever: AtomicBool::new(false),
+            has_passed_gate: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             defragmenting: AtomicBool::new(false),
         });
@@ -74,6 +76,10 @@ impl Probe {
         self.ever.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn set_gate_passed(&self) {
+        self.has_passed_gate.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) fn set_stopping(&self) {
         self.stopping.store(true, Ordering::Relaxed);
     }
@@ -85,6 +91,7 @@ impl Probe {
 
     fn belongs_in_service(&self) -> bool {
         self.is_ready()
+            && self.has_passed_gate.load(Ordering::Relaxed)
             && !self.stopping.load(Ordering::Relaxed)
             && !self.defragmenting.load(Ordering::Relaxed)
     }

@@ -1,10 +1,11 @@
-//! The client with which `start-etcd` requests an initialization and fetches the configuration. The sidecar may not be
-//! running yet, so failures are logged and retried indefinitely.
+//! The client with which `start-etcd` requests an initialization and the configuration, and waits for authentication. The
+//! sidecar may not be running yet, so failures are logged and retried indefinitely.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use druid_common::web::{HttpClient, HttpError, HttpResponse, Trust};
+use druid_sidecar_core::auth::service_gate;
 use druid_sidecar_core::handshake::{self, Handshake, Next, Status};
 use druid_sidecar_core::initialize::Mode;
 use druid_sidecar_core::marker;
@@ -16,6 +17,8 @@ use super::Args;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// `/config` queries the other members, which is slow in etcd-backup-restore.
 const CONFIG_TIMEOUT: Duration = Duration::from_secs(90);
+/// Each check of a closed gate reads all member Leases.
+const GATE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between identical log messages.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -68,6 +71,21 @@ impl Sidecar {
     pub(crate) async fn prepare(&self, mode: Mode, version: Option<Minor>) -> Bytes {
         self.initialize(mode, version).await;
         self.config().await
+    }
+
+    /// Returns once the member may enter the client Service. A sidecar without the route has no such gate.
+    pub(crate) async fn pass_service_gate(&self) {
+        let url = format!("{}{}", self.url, service_gate::ROUTE);
+        let mut problems = ThrottledLog::default();
+        loop {
+            let why = match self.http_client.get(&url, REQUEST_TIMEOUT).await {
+                Ok(answer) if answer.status != StatusCode::SERVICE_UNAVAILABLE => return,
+                Ok(answer) => answer.text(),
+                Err(error) => error.to_string(),
+            };
+            problems.on("the member stays out of the client Service", why);
+            tokio::time::sleep(GATE_POLL_INTERVAL).await;
+        }
     }
 
     async fn initialize(&self, mode: Mode, version: Option<Minor>) {

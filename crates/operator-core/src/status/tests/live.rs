@@ -184,3 +184,36 @@ fn pod_readiness_decides_if_no_member_responds() {
     );
     assert_eq!(condition(&reported, Kind::Ready), ("False", "QuorumLost"));
 }
+
+#[test]
+fn crashed_sidecars_of_unreachable_members_are_no_quorum_loss() {
+    for (is_etcd_ready, reason) in [(true, "PodsNotReady"), (false, "QuorumLost")] {
+        let mut inputs = was_ready();
+        inputs.live = Some(live([silent(), silent(), silent()]));
+        for pod in inputs.pods.values_mut() {
+            pod.containers_ready = false;
+            pod.is_etcd_ready = is_etcd_ready;
+        }
+        let reported = status(&inputs, at(10)).status;
+        assert_eq!(condition(&reported, Kind::Ready), ("False", reason));
+    }
+}
+
+#[test]
+fn members_that_wait_for_authentication_do_not_make_the_etcd_ready() {
+    let mut inputs = inputs();
+    inputs.requires_authentication = true;
+    inputs.live = Some(live([serving(0), serving(1), serving(2)]));
+    for pod in inputs.pods.values_mut() {
+        pod.containers_ready = false;
+    }
+    inputs.previous = status(&inputs, at(1)).status;
+    for kind in [Kind::Ready, Kind::AllMembersReady] {
+        let pending = ("Unknown", "AuthenticationPending");
+        assert_eq!(condition(&inputs.previous, kind), pending);
+    }
+
+    inputs.pods.get_mut("e-0").unwrap().containers_ready = true;
+    let reported = status(&inputs, at(2)).status;
+    assert_eq!(condition(&reported, Kind::Ready), ("True", "Quorate"));
+}

@@ -47,6 +47,7 @@ fn a_pod() -> impl Strategy<Value = Option<Pod>> {
     option::of(pod.prop_map(|(revision, containers_ready)| Pod {
         revision,
         containers_ready,
+        is_etcd_ready: containers_ready,
         is_scheduled: true,
     }))
 }

@@ -7,7 +7,7 @@ use druid_api::conditions::remove_default;
 use druid_backup_core::snapshotter::Schedule;
 use druid_common::clock::now;
 use druid_common::schedule::CronSchedule;
-use druid_operator_core::etcds::{Process, process};
+use druid_operator_core::etcds::{Process, may_vote, process};
 use druid_operator_core::leases::renew_time;
 use druid_operator_core::render::has_source_store;
 use druid_operator_core::status::{
@@ -90,6 +90,7 @@ pub(crate) fn status_inputs(
         bootstrap_pending: progress.deferred_scale_out.is_some()
             || objects.pods.values().any(has_source_store),
         version_change_pending: is_changing_version(view),
+        requires_authentication: spec.auth.as_ref().is_some_and(|it| it.is_enabled),
         runtime_components: spec.runtime_components,
         backup,
         leases: members.collect(),
@@ -169,6 +170,7 @@ fn pod_inputs(view: &EtcdView<'_>) -> BTreeMap<String, Pod> {
         let known = Pod {
             revision: revision(pod).map(str::to_owned),
             is_scheduled: pod.spec.as_ref().is_some_and(|it| it.node_name.is_some()),
+            is_etcd_ready: may_vote(pod),
             containers_ready: conditions
                 .any(|it| it.type_ == "ContainersReady" && it.status == "True"),
         };
