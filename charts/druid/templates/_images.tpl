@@ -83,6 +83,13 @@ never to select an image, so `helm template` renders the same images.
 {{- end -}}
 {{- end -}}
 
+{{- $suffix := get $members "tagSuffix" -}}
+{{- if and $release $suffix (not (hasPrefix "-druid-" $suffix)) -}}
+{{- if contains (print $release.repository ":") (print (include "druid.operatorImage" .) (include "druid.imageVector" .)) -}}
+{{- fail (printf "memberImages.tagSuffix: the release publishes no images with the suffix %s; set the value to \"\", or set memberImages.repository to the repository of your own images" $suffix) -}}
+{{- end -}}
+{{- end -}}
+
 {{- if lookup "v1" "ConfigMap" $namespace "druid-config" -}}
 {{- $installed := lookup "v1" "ConfigMap" $namespace "druid-images" -}}
 {{- $oldRepository := dig "metadata" "annotations" "druid.gardener.cloud/member-images" "" $installed -}}
@@ -101,13 +108,14 @@ never to select an image, so `helm template` renders the same images.
 {{- end -}}
 
 {{- /* A release and a clone use different tags, so a repository that serves one may lack those of the other. */ -}}
-{{- if and $newRepository (eq $oldRepository $newRepository) (not (hasKey $members "tagSuffix")) -}}
+{{- if and $newRepository (eq $oldRepository $newRepository) (not $suffix) -}}
 {{- $releasedImage := printf "%s:etcd-[0-9.]+-druid-[^@]+@sha256:" (regexQuoteMeta $newRepository) -}}
 {{- $wasReleased := regexMatch $releasedImage $oldVector -}}
 {{- $isReleased := regexMatch $releasedImage $newVector -}}
+{{- /* An empty suffix is no consent to a clone's tags, because Helm keeps it from the switch to the release. */ -}}
 {{- if and $wasReleased (not $isReleased) -}}
-{{- fail (printf "memberImages.tagSuffix: not set, and the chart of a clone would replace the released images in %s with tags such as etcd-3.5.27; upgrade with the released chart, or push your own images and set the value to their suffix or to \"\"" $newRepository) -}}
-{{- else if and $isReleased (not $wasReleased) (ne $newRepository ($release.repository | default "")) -}}
+{{- fail (printf "memberImages.tagSuffix: not set, and the chart of a clone would replace the released images in %s with tags such as etcd-3.5.27; upgrade with the released chart, or push your own images with a suffix such as -r2 and set the value to it" $newRepository) -}}
+{{- else if and $isReleased (not $wasReleased) (not (hasKey $members "tagSuffix")) (ne $newRepository ($release.repository | default "")) -}}
 {{- fail (printf "memberImages.tagSuffix: not set, and a released chart would replace your own images in %s with those of the release; upgrade with the chart of your clone, or copy the images in the release's images.txt there and set the value to \"\"" $newRepository) -}}
 {{- end -}}
 {{- end -}}

@@ -17,6 +17,13 @@ spec:
   {{- with $.Values.monitoring.runbookURL }}
   {{- $spec = replace "docs/runbooks/alerts.md#" (print . "#") $spec }}
   {{- end }}
+  {{- /* Releases that are restricted to namespaces share a Prometheus, so each watches only its own pods. */}}
+  {{- with $.Values.namespaces }}
+  {{- if eq $kind "PodMonitor" }}
+  {{- $spec = replace "any: true" (print "matchNames: " (toJson .)) $spec }}
+  {{- end }}
+  {{- $spec = replace "etcddruid_build_info)" (printf "etcddruid_build_info{namespace=%q})" $.Release.Namespace) $spec }}
+  {{- end }}
   {{- $spec | nindent 2 }}
 {{- end }}
 ---
