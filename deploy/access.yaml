@@ -68,7 +68,7 @@ rules:
   resources: [jobs]
   verbs: [create, delete, get, list, patch, update, watch]
 
-# Member and snapshot Leases, and leader election.
+# Member and snapshot Leases, leader election, and the owners of host paths.
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
   verbs: [create, delete, get, list, patch, update, watch]
@@ -115,6 +115,11 @@ rules:
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]
+
+# The NetworkPolicy of each Etcd, which the operator creates with `networkPolicy.enabled`, and otherwise deletes.
+- apiGroups: [networking.k8s.io]
+  resources: [networkpolicies]
+  verbs: [create, delete, get, list, patch, watch]
 
 # The PodDisruptionBudget of each Etcd.
 - apiGroups: [policy]

@@ -28,9 +28,12 @@ data:
     localStores:
       hostPaths:
       - /etc/gardener/local-backupbuckets
+      isolateNamespaces: true
     logging:
       logFormat: json
       logLevel: info
+    networkPolicy:
+      enabled: false
     server:
       metrics:
         port: 8080

@@ -33,7 +33,7 @@ spec:
         app.kubernetes.io/name: druid
       annotations:
         # The operator reads its configuration only at startup, so a change must replace the pod.
-        checksum/config: e038244048b412abd50c5b8840d991c47247d60de2c61ffcac251ac98be4becd
+        checksum/config: bde7e0e57f73eb7a1c5361c0d24bb36907d2befc8b9d2c0e3d6b7fa453bdbb55
     spec:
       serviceAccountName: "druid"
       # Enough to stop the controllers, release the Lease and finish open requests.

@@ -56,12 +56,12 @@ aggregateRoles: true
 # with a ClusterRole.
 namespaces: []
 
-# NetworkPolicies that restrict ingress to the operator and to the members of Etcds in `namespaces`. Members, Jobs and
-# the operator can reach all ports of a member. List other peers here, in the format of a NetworkPolicy's `from`.
+# NetworkPolicies that restrict ingress to the operator and to the members of every Etcd. The operator, and the members
+# and Jobs in an Etcd's namespace, can reach all ports. List other peers here, in the format of a NetworkPolicy's `from`.
 networkPolicy:
   enabled: false
   clients: [{ podSelector: {} }]  # etcd clients. Default: all pods in the Etcd's namespace
-  monitoring: []  # peers that scrape metrics or reach sidecars, as `kubectl druid` does through the API server
+  monitoring: []  # Prometheus, and the API server for `kubectl druid`; they reach the ports that serve metrics
 
 # Feature gates, which override operatorConfig.featureGates. `UpgradeEtcdVersion: true` upgrades all Etcds from etcd
 # 3.4.34 to 3.5.27, and `false` rolls them back. If the gate is unset, each Etcd keeps its current version.
@@ -84,8 +84,9 @@ monitoring:
 
 # The operator's configuration file (etcd-druid's OperatorConfiguration), without apiVersion and kind. Changing it
 # restarts the operator.
-# Two settings have secure defaults in a new installation. An installation that predates them keeps its behavior:
+# Three settings have secure defaults in a new installation. An installation that predates them keeps its behavior:
 # - localStores.hostPaths, the node directories that Local stores may use: /etc/gardener/local-backupbuckets (was: any)
+# - localStores.isolateNamespaces, which reserves each of those stores for one namespace: true (was: false)
 # - sidecars.requireClientCertificate: true (was: false)
 operatorConfig:
   clientConnection:

@@ -51,7 +51,7 @@
   resources: [jobs]
   verbs: [create, delete, get, list, patch, update, watch]
 
-# Member and snapshot Leases, and leader election.
+# Member and snapshot Leases, leader election, and the owners of host paths.
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
   verbs: [create, delete, get, list, patch, update, watch]
@@ -98,6 +98,11 @@
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]
+
+# The NetworkPolicy of each Etcd, which the operator creates with `networkPolicy.enabled`, and otherwise deletes.
+- apiGroups: [networking.k8s.io]
+  resources: [networkpolicies]
+  verbs: [create, delete, get, list, patch, watch]
 
 # The PodDisruptionBudget of each Etcd.
 - apiGroups: [policy]

@@ -33,18 +33,46 @@ app.kubernetes.io/name: druid
 {{- $_ := set . "serviceAccountInfo" (dict "name" $.Values.serviceAccount.name "namespace" $.Release.Namespace) -}}
 {{- end -}}
 {{- end -}}
-{{- /* These secure defaults are not applied to an existing installation that lacks them. */ -}}
-{{- $new := dict
-  "localStores" (dict "hostPaths" (list "/etc/gardener/local-backupbuckets"))
+{{- $_ := set $config "networkPolicy" (include "druid.memberPolicy" . | fromJson) -}}
+{{- /*
+These secure defaults are not applied to an existing installation that lacks them, or to a section that is set to `{}`.
+*/ -}}
+{{- $defaults := dict
+  "localStores" (dict "hostPaths" (list "/etc/gardener/local-backupbuckets") "isolateNamespaces" true)
   "sidecars" (dict "requireClientCertificate" true)
 -}}
-{{- $before := lookup "v1" "ConfigMap" .Release.Namespace "druid-config" -}}
-{{- range $name, $safe := $new -}}
-{{- if and (not (hasKey $config $name)) (contains $name (dig "data" "config.yaml" $name $before)) -}}
-{{- $_ := set $config $name $safe -}}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace "druid-config" -}}
+{{- $previous := dig "data" "config.yaml" "" $installed | fromYaml -}}
+{{- range $name, $fields := $defaults -}}
+{{- $section := get $config $name | default dict -}}
+{{- $optsOut := and (hasKey $config $name) (not $section) -}}
+{{- range $field, $value := $fields -}}
+{{- $applies := or (not $installed) (hasKey (get $previous $name | default dict) $field) -}}
+{{- if and $applies (not $optsOut) (not (hasKey $section $field)) -}}
+{{- $_ := set $section $field $value -}}
+{{- $_ := set $config $name $section -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- toYaml $config -}}
+{{- end }}
+
+{{/* The section `networkPolicy` of the operator's configuration, as JSON. */}}
+{{- define "druid.memberPolicy" -}}
+{{- $policy := dict "enabled" false -}}
+{{- if .Values.networkPolicy.enabled -}}
+{{- $operator := dict
+  "namespaceSelector" (dict "matchLabels" (dict "kubernetes.io/metadata.name" .Release.Namespace))
+  "podSelector" (dict "matchLabels" (include "druid.selector" . | fromYaml))
+-}}
+{{- $policy = dict
+  "enabled" true
+  "operator" (list $operator)
+  "clients" (.Values.networkPolicy.clients | default list)
+  "monitoring" (.Values.networkPolicy.monitoring | default list)
+-}}
+{{- end -}}
+{{- toJson $policy -}}
 {{- end }}
 
 {{/* The ClusterRole's name. Each release that is restricted to namespaces has its own ClusterRole. */}}
@@ -94,6 +122,9 @@ druid-operator{{ with .Values.namespaces }}-{{ $.Release.Namespace }}{{ end }}
 {{- $config := .Values.operatorConfig | default dict -}}
 {{- if hasKey $config "logConfiguration" -}}
 {{- fail "operatorConfig.logConfiguration: unknown field (etcd-druid ignores it); move it to operatorConfig.logging" -}}
+{{- end -}}
+{{- if hasKey $config "networkPolicy" -}}
+{{- fail "operatorConfig.networkPolicy: the chart sets this section; move it to networkPolicy" -}}
 {{- end -}}
 {{- if hasKey ($config.clientConnection | default dict) "acceptContentType" -}}
 {{- fail "operatorConfig.clientConnection.acceptContentType: unknown field (etcd-druid ignores it); rename it to acceptContentTypes, or remove it" -}}

@@ -1,3 +1,4 @@
+{{- /* The operator creates the policies of the members. */ -}}
 {{- if .Values.networkPolicy.enabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -24,41 +25,4 @@ spec:
   - ports:
     - port: {{ include "druid.webhookPort" . }}
   {{- end }}
-{{- range .Values.namespaces }}
----
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: druid-members
-  namespace: {{ . }}
-  labels:
-    {{- include "druid.labels" $ | nindent 4 }}
-spec:
-  podSelector:
-    matchLabels:
-      app.kubernetes.io/managed-by: etcd-druid
-      app.kubernetes.io/component: etcd-statefulset
-  policyTypes:
-  - Ingress
-  ingress:
-  - from:
-    - podSelector:
-        matchLabels:
-          app.kubernetes.io/managed-by: etcd-druid
-    - namespaceSelector:
-        matchLabels:
-          kubernetes.io/metadata.name: {{ $.Release.Namespace }}
-      podSelector:
-        matchLabels:
-          {{- include "druid.selector" $ | nindent 10 }}
-    {{- with $.Values.networkPolicy.monitoring }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
-  {{- with $.Values.networkPolicy.clients }}
-  - from:
-    {{- toYaml . | nindent 4 }}
-    ports:
-    - port: client
-  {{- end }}
-{{- end }}
 {{- end }}

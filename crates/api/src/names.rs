@@ -39,6 +39,10 @@ pub const ACKNOWLEDGE_HALT: &str = "druid.gardener.cloud/acknowledge-upgrade-hal
 pub const REPAIR: &str = "druid.gardener.cloud/repair";
 /// Annotation with any value: a rollout does not upgrade the Etcd, wait for it, or stop because of it.
 pub const EXCLUDE_FROM_ROLLOUT: &str = "druid.gardener.cloud/exclude-from-rollout";
+/// Annotation of a Lease in the operator's namespace: the host path that its holder, a namespace, has reserved.
+pub const HOST_PATH: &str = "druid.gardener.cloud/host-path";
+/// Annotation of such a Lease: other namespaces that may use the host path, separated by commas, or `*`.
+pub const ALLOWED_NAMESPACES: &str = "druid.gardener.cloud/allowed-namespaces";
 /// Annotation set by `kubectl druid move`: the UID of the source Etcd.
 pub const MOVED_FROM: &str = "druid.gardener.cloud/moved-from";
 /// Annotation with any value: the Etcd is deleted at once, although the other Etcd of a move may lose quorum.

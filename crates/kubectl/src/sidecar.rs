@@ -25,6 +25,7 @@ use http::request::{Builder, Request};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::client::Body;
+use thiserror::Error;
 
 use super::connect::Cluster;
 use super::output::eprint_line;
@@ -212,7 +213,8 @@ impl Cluster {
         if let Some(uid) = lease_uid(spec, pod, leases) {
             request = request.header(LEASE_UID_HEADER, uid);
         }
-        match (send(client, request, TEST_RESTORE_TIMEOUT).await?, leases) {
+        let response = send(client, request, TEST_RESTORE_TIMEOUT).await;
+        match (response.map_err(|error| error.to_string())?, leases) {
             ((403, _), Lookup::Unknown(why)) => Err(format!(
                 "a test restore requires the permission to list Leases: {why}"
             )),
@@ -228,7 +230,16 @@ impl Cluster {
         route: &str,
         deadline: Duration,
     ) -> Response {
-        send(client, self.proxy_request(spec, pod, route), deadline).await
+        let response = send(client, self.proxy_request(spec, pod, route), deadline).await;
+        let cause = match &response {
+            Err(timeout @ SendError::Timeout(_)) => Some(timeout.to_string()),
+            Err(SendError::Failed(_)) => None,
+            Ok((_, body)) => dial_error(body),
+        };
+        match cause {
+            Some(cause) => Err(format!("{cause}; {}", network_policy_hint(spec))),
+            None => response.map_err(|error| error.to_string()),
+        }
     }
 
     fn proxy_request(&self, spec: &Spec, pod: &str, route: &str) -> Builder {
@@ -264,16 +275,43 @@ fn lease_uid<'a>(spec: &Spec, pod: &str, leases: &'a Lookup<Vec<Lease>>) -> Opti
         .as_deref()
 }
 
-async fn send(client: &Client, request: Builder, deadline: Duration) -> Response {
-    let request = request.body(Body::empty()).map_err(|it| it.to_string())?;
-    let answered = tokio::time::timeout(deadline, async {
-        let response = client.send(request).await;
-        let response = response.map_err(|it| it.to_string())?;
+/// Returns the API server's error if it could not connect to the pod.
+fn dial_error(body: &[u8]) -> Option<String> {
+    let status: serde_json::Value = serde_json::from_slice(body).ok()?;
+    let message = status["message"].as_str()?;
+    message.contains("dial tcp").then(|| message.to_owned())
+}
+
+/// Depending on the network plugin, a `NetworkPolicy` causes a timeout or a refused connection.
+fn network_policy_hint(spec: &Spec) -> String {
+    format!(
+        "if the sidecar is running, a NetworkPolicy may block the API server: allow ingress to port {} from an ipBlock \
+         with the API server's addresses, for example in the chart value networkPolicy.monitoring",
+        spec.ports.backup
+    )
+}
+
+#[derive(Debug, Error)]
+enum SendError {
+    #[error("no response within {} s", .0.as_secs())]
+    Timeout(Duration),
+    #[error(transparent)]
+    Failed(#[from] Box<dyn std::error::Error + Send + Sync>),
+}
+
+async fn send(
+    client: &Client,
+    request: Builder,
+    deadline: Duration,
+) -> Result<(u16, Vec<u8>), SendError> {
+    let exchange = async {
+        let response = client.send(request.body(Body::empty())?).await?;
         let status = response.status().as_u16();
-        let body = body_budget::collect(response.into_body(), MAX_RESPONSE_BYTES).await;
-        Ok((status, body.map_err(|it| it.to_string())?.to_vec()))
-    });
-    answered
-        .await
-        .map_err(|_| format!("no response within {} s", deadline.as_secs()))?
+        let body = body_budget::collect(response.into_body(), MAX_RESPONSE_BYTES).await?;
+        Ok((status, body.to_vec()))
+    };
+    match tokio::time::timeout(deadline, exchange).await {
+        Ok(response) => response.map_err(SendError::Failed),
+        Err(_) => Err(SendError::Timeout(deadline)),
+    }
 }

@@ -18,6 +18,7 @@ use thiserror::Error;
 use super::gates::Gates;
 use super::reader::{ConfigProblem, ConfigWarning, Notes, Section};
 use crate::election::Terms;
+use crate::render::NetworkPolicies;
 use crate::rollout::Policy;
 use crate::status::Thresholds;
 pub use fields::{FIELDS, Field};
@@ -47,6 +48,9 @@ pub struct Config {
     pub ops_task: OpsTaskController,
     /// The host directories that may contain Local stores; `None` allows any.
     pub local_stores: Option<Vec<String>>,
+    /// Whether a host path belongs to the first namespace that uses it.
+    pub isolates_host_paths: bool,
+    pub network_policies: NetworkPolicies,
     /// Whether sidecars require a client certificate for on-demand snapshots.
     pub known_clients: bool,
     /// Registry credentials for all members and Jobs.

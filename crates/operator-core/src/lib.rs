@@ -14,6 +14,7 @@ pub mod election;
 pub mod etcds;
 pub mod flags;
 pub mod gates;
+pub mod host_path_owner;
 pub mod images;
 pub mod jobs;
 pub mod leases;

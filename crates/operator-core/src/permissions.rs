@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Config;
+use crate::render::NetworkPolicies;
 
 const DRUID: &str = "druid.gardener.cloud";
 const RBAC: &str = "rbac.authorization.k8s.io";
@@ -36,6 +37,7 @@ const REQUIRED_FOR_COPIES: [Rule; 2] = [
     (DRUID, "etcdcopybackupstasks/status", &["patch"]),
 ];
 const JOBS: Rule = ("batch", "jobs", MANAGE);
+const NETWORK_POLICIES: Rule = ("networking.k8s.io", "networkpolicies", MANAGE);
 
 const NO_RESTART_IN_PLACE: &str = "pods are replaced instead of restarted in place";
 
@@ -93,10 +95,12 @@ impl std::fmt::Display for Permission {
 /// All permissions that the operator uses with this configuration.
 pub fn used(config: &Config) -> Vec<Permission> {
     let copies = config.copy_task_workers.is_some();
+    let manages_policies = config.network_policies != NetworkPolicies::Unmanaged;
     let required = REQUIRED
         .into_iter()
         .chain(REQUIRED_FOR_COPIES.into_iter().filter(|_| copies))
-        .chain((copies || config.compaction.is_some()).then_some(JOBS));
+        .chain((copies || config.compaction.is_some()).then_some(JOBS))
+        .chain(manages_policies.then_some(NETWORK_POLICIES));
     let optional = OPTIONAL.map(|(rule, reduces)| (rule, Some(reduces)));
     let rules = required.map(|rule| (rule, None)).chain(optional);
     rules

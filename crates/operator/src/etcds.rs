@@ -30,7 +30,9 @@ use druid_operator_core::etcds::risks::SeenNodes;
 use druid_operator_core::etcds::{Releases, UpgradeProgress, UpgradeSlots};
 use druid_operator_core::gates::Gates;
 use druid_operator_core::images::ImageVector;
-use druid_operator_core::render::{HostPaths, Release, Settings as RenderSettings};
+use druid_operator_core::render::{
+    HostPaths, NetworkPolicies, Release, Settings as RenderSettings,
+};
 use druid_operator_core::rollout::{Policy, Target, Turn};
 use druid_upgrade::Limits;
 use k8s_openapi::api::core::v1::LocalObjectReference;
@@ -72,6 +74,7 @@ pub(crate) struct Settings {
     pub(crate) namespaces: Namespaces,
     /// The host paths that Local backup stores may use.
     pub(crate) host_paths: HostPaths,
+    pub(crate) network_policies: NetworkPolicies,
     /// Whether sidecars require a client certificate for on-demand snapshots.
     pub(crate) known_clients: bool,
     /// Registry credentials for all pods.
@@ -92,6 +95,7 @@ struct Context {
     render: RenderSettings,
     namespaces: Namespaces,
     host_paths: HostPaths,
+    network_policies: NetworkPolicies,
     metrics: Counts,
     permissions: Permissions,
     caches: Mutex<HashMap<ObjectKey, Box<ReconcileCache>>>,
@@ -149,6 +153,7 @@ impl Context {
             },
             namespaces: settings.namespaces,
             host_paths: settings.host_paths,
+            network_policies: settings.network_policies,
             metrics: settings.metrics,
             permissions: settings.permissions,
             caches: Mutex::default(),

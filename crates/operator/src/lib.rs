@@ -16,6 +16,7 @@ pub(crate) mod election;
 mod etcds;
 mod events;
 mod health;
+mod host_path_owner;
 mod identity;
 mod jobs;
 mod merge_patch;

@@ -116,7 +116,7 @@ async fn operate(args: &Args, configured: LoadedSettings) -> Result<(), Operator
     let stopped = watch_signals()?;
     let myself = OperatorIdentity::find(args.namespace.first().map(String::as_str));
     let LoadedSettings { config, images, .. } = configured;
-    let bounds = Bounds::of(args, &config);
+    let bounds = Bounds::of(args, &config, &myself);
     let clients = clients(args.kubeconfig.as_deref(), config.client).await?;
     let (sender, stage) = watch::channel(Stage::Starting);
     let (end, ended) = watch::channel(false);
@@ -233,11 +233,12 @@ struct Bounds {
 }
 
 impl Bounds {
-    fn of(args: &Args, config: &Config) -> Self {
+    fn of(args: &Args, config: &Config, myself: &OperatorIdentity) -> Self {
         Self {
             namespaces: Namespaces(args.namespace.clone()),
             host_paths: HostPaths {
                 allowed: config.local_stores.clone(),
+                reservations_in: config.isolates_host_paths.then(|| myself.namespace.clone()),
                 ..HostPaths::default()
             },
         }
@@ -259,6 +260,7 @@ fn etcds_of(
         images,
         namespaces: bounds.namespaces.clone(),
         host_paths: bounds.host_paths.clone(),
+        network_policies: config.network_policies.clone(),
         known_clients: config.known_clients,
         image_pull_secrets: config.image_pull_secrets.clone(),
         instance: myself.pod.clone(),

@@ -280,36 +280,58 @@ fn namespaces_restrict_rbac_and_the_webhook() {
 
 #[test]
 fn network_policies_are_opt_in_and_admit_the_listed_peers() {
-    let policies = |values: &Value| {
-        let mut objects = rendered(values);
-        objects.retain(|(kind, _), _| kind == "NetworkPolicy");
-        objects
-    };
-    assert_eq!(policies(&json!({ "namespaces": ["a"] })).len(), 0);
+    let default = rendered(&json!({}));
+    assert!(default.keys().all(|(kind, _)| kind != "NetworkPolicy"));
+    assert_eq!(
+        config(&default)["networkPolicy"],
+        json!({ "enabled": false })
+    );
+
     let peer = |name: &str| json!({ "podSelector": { "matchLabels": { "app": name } } });
-    let network = |monitoring: &[Value]| {
-        let mut network = json!({ "enabled": true, "clients": [peer("api")] });
-        network["monitoring"] = json!(monitoring);
-        policies(&json!({ "namespaces": ["a"], "networkPolicy": network }))
+    let enabled = |monitoring: &[Value]| {
+        let policy = json!({ "enabled": true, "clients": [peer("api")], "monitoring": monitoring });
+        rendered(&json!({ "networkPolicy": policy }))
     };
-    let ingress = |objects: &Objects, name: &str| {
-        let spec = &of(objects, "NetworkPolicy", name)["spec"];
+    let ingress = |objects: &Objects| {
+        let spec = &of(objects, "NetworkPolicy", "druid")["spec"];
         assert_eq!(spec["policyTypes"], json!(["Ingress"]));
         spec["ingress"].as_array().cloned().unwrap_or_default()
     };
     // A rule without `from` would admit all sources.
-    let alone = network(&[]);
-    assert_eq!(ingress(&alone, "druid"), Vec::<Value>::new());
-    let watched = network(&[peer("prometheus")]);
-    let numbers = json!({ "from": [peer("prometheus")], "ports": [{ "port": 8080 }] });
-    assert_eq!(ingress(&watched, "druid"), [numbers]);
-    for (objects, whole) in [(alone, 2), (watched, 3)] {
-        let members = ingress(&objects, "druid-members");
-        assert_eq!(members.len(), 2);
-        assert_eq!(members[0]["from"].as_array().unwrap().len(), whole);
-        let clients = json!({ "from": [peer("api")], "ports": [{ "port": "client" }] });
-        assert_eq!(members[1], clients);
-    }
+    assert_eq!(ingress(&enabled(&[])), Vec::<Value>::new());
+    let watched = enabled(&[peer("prometheus")]);
+    let metrics = json!({ "from": [peer("prometheus")], "ports": [{ "port": 8080 }] });
+    assert_eq!(ingress(&watched), [metrics]);
+
+    let operator = json!({
+        "namespaceSelector": { "matchLabels": { "kubernetes.io/metadata.name": NAMESPACE } },
+        "podSelector": of(&watched, "Deployment", "druid")["spec"]["selector"],
+    });
+    assert_eq!(
+        config(&watched)["networkPolicy"],
+        json!({
+            "enabled": true,
+            "operator": [operator],
+            "clients": [peer("api")],
+            "monitoring": [peer("prometheus")],
+        })
+    );
+    Config::read(config(&watched)).unwrap();
+    assert!(
+        refusal("operatorConfig.networkPolicy.enabled=true").contains("move it to networkPolicy")
+    );
+}
+
+#[test]
+fn a_release_with_namespaces_monitors_only_its_own_pods() {
+    let objects = rendered(&json!({ "namespaces": ["a"], "monitoring": { "enabled": true } }));
+    let monitor = of(&objects, "PodMonitor", "druid-members");
+    assert_eq!(
+        monitor["spec"]["namespaceSelector"],
+        json!({ "matchNames": ["a"] })
+    );
+    let rules = of(&objects, "PrometheusRule", "druid").to_string();
+    assert!(rules.contains(r#"absent(etcddruid_build_info{namespace=\"druid-system\"})"#));
 }
 
 #[test]

@@ -110,9 +110,21 @@ fn released_images_are_replaced_only_on_request() {
     setup.upgrade(RELEASE, mirror);
     setup.assert_refused(RELEASE, "", "set memberImages.repository=r.example/mirror");
     setup.assert_refused(CLONE, mirror, "memberImages.tagSuffix: not set");
-    setup.upgrade(CLONE, &format!("{mirror},memberImages.tagSuffix="));
+    let own_suffix = "--set memberImages.tagSuffix=-r2";
+    setup.upgrade(CLONE, &format!("{mirror} {own_suffix}"));
+    let notes = setup.upgrade(RELEASE, &format!("{mirror} {own_suffix}"));
+    assert!(notes.contains("tagSuffix overrides"), "{notes}");
+    setup.assert_refused(
+        RELEASE,
+        &format!("--set {keep} {own_suffix}"),
+        "publishes no images",
+    );
     setup.assert_refused(RELEASE, mirror, "memberImages.tagSuffix: not set");
-    setup.upgrade(RELEASE, &format!("{mirror},memberImages.tagSuffix="));
+
+    // The documented upgrade keeps the empty suffix.
+    let default_tags = format!("{mirror},memberImages.tagSuffix=");
+    setup.upgrade(RELEASE, &default_tags);
+    setup.assert_refused(CLONE, &default_tags, "memberImages.tagSuffix: not set");
 }
 
 #[test]
@@ -133,6 +145,33 @@ fn other_images_are_replaced_only_on_request() {
     setup.assert_refused(RELEASE, "", "replace the images of imageVectorOverwrite");
     setup.upgrade(RELEASE, OVERWRITE);
     setup.upgrade(RELEASE, "--set memberImages.repository=r.example/release");
+}
+
+#[test]
+fn host_paths_are_isolated_only_in_a_new_installation() {
+    let setup = Setup::new();
+    let local_stores = || {
+        let map = setup.cluster.get(NAMESPACE, "configmap", "druid-config");
+        let file = map["data"]["config.yaml"].as_str().unwrap();
+        serde_saphyr::from_str::<Value>(file).unwrap()["localStores"].take()
+    };
+    setup.upgrade(RELEASE, "--set operatorConfig.localStores.hostPaths={/b}");
+    assert_eq!(
+        local_stores(),
+        json!({ "hostPaths": ["/b"], "isolateNamespaces": true })
+    );
+
+    let earlier = json!({ "data": { "config.yaml": "localStores: { hostPaths: [/b] }" } });
+    let patch = format!("--patch={earlier}");
+    setup.cluster.kubectl(&[
+        "patch",
+        "configmap/druid-config",
+        "--namespace",
+        NAMESPACE,
+        &patch,
+    ]);
+    setup.succeeds("upgrade", &format!("{RELEASE} --reset-then-reuse-values"));
+    assert_eq!(local_stores(), json!({ "hostPaths": ["/b"] }));
 }
 
 #[test]

@@ -25,7 +25,7 @@ const fn without_default(path: &'static str, what: &'static str) -> Field {
 }
 
 /// Sorted by path. A test compares this list with the fields that are read.
-pub const FIELDS: [Field; 54] = [
+pub const FIELDS: [Field; 59] = [
     without_default(
         "clientConnection.acceptContentTypes",
         "Ignored: the operator always uses JSON.",
@@ -204,8 +204,32 @@ pub const FIELDS: [Field; 54] = [
          `spec.volumes`. An empty list forbids both. If unset, `/etc/gardener/local-backupbuckets` is allowed, and for a \
          store also the `hostPath` in its Secret.",
     ),
+    field(
+        "localStores.isolateNamespaces",
+        "false",
+        "Reserves each host path for the first namespace that uses it. See [Host paths](../guides/security.md#host-paths).",
+    ),
     field("logging.logFormat", "json", "The log format."),
     field("logging.logLevel", "info", "The minimum log level."),
+    without_default(
+        "networkPolicy.clients",
+        "The peers that may reach etcd's client port, in the format of a NetworkPolicy's `from`. If unset, all pods in \
+         the Etcd's namespace.",
+    ),
+    field(
+        "networkPolicy.enabled",
+        "false",
+        "Creates a [NetworkPolicy](../guides/security.md#networkpolicies) for each Etcd. `false` deletes them. Without \
+         the `networkPolicy` section, the operator does neither.",
+    ),
+    without_default(
+        "networkPolicy.monitoring",
+        "The peers that may reach the sidecar, and the client port of an Etcd without TLS.",
+    ),
+    without_default(
+        "networkPolicy.operator",
+        "The peers that select the operator's pods, which may reach all ports.",
+    ),
     field(
         "rollout.pauseBetweenWaves",
         "0s",

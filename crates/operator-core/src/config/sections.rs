@@ -5,6 +5,10 @@ use druid_util::duration::GoDuration;
 use druid_util::logging::{LogFormat, LogLevel, Logging};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::LocalObjectReference;
+use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::{
     API_VERSION, Client, Compaction, Config, Election, EtcdController, KIND, Listen,
@@ -13,6 +17,7 @@ use super::{
 use crate::election::{DEFAULT_LEASE, Terms};
 use crate::gates::{Gates, is_foreign};
 use crate::reader::{ConfigWarning, FieldProblem, Notes, Section};
+use crate::render::{AllowedPeers, NetworkPolicies, compare};
 use crate::rollout::Policy;
 use crate::status::Thresholds;
 
@@ -48,6 +53,10 @@ pub(super) fn config(root: &mut Section, notes: &mut Notes) -> Config {
     let mut sidecars = root.section("sidecars", notes);
     let known_clients = sidecars.flag("requireClientCertificate", notes);
     sidecars.end(notes);
+    let mut local_stores = root.section("localStores", notes);
+    let host_paths = host_paths(&mut local_stores, notes);
+    let isolates_host_paths = local_stores.flag("isolateNamespaces", notes);
+    local_stores.end(notes);
     Config {
         client,
         election,
@@ -60,7 +69,9 @@ pub(super) fn config(root: &mut Section, notes: &mut Notes) -> Config {
         copy_task_workers: copies.then_some(copy_task_workers),
         secret_workers,
         ops_task,
-        local_stores: local_stores(root, notes),
+        local_stores: host_paths,
+        isolates_host_paths,
+        network_policies: network_policies(root, notes),
         known_clients,
         image_pull_secrets: image_pull_secrets(root, notes),
         protection: protection(root, notes),
@@ -256,8 +267,7 @@ fn compaction_fields(section: &mut Section, notes: &mut Notes) -> Compaction {
 }
 
 /// An empty list forbids Local stores, whereas an absent list selects the default.
-fn local_stores(root: &mut Section, notes: &mut Notes) -> Option<Vec<String>> {
-    let mut section = root.section("localStores", notes);
+fn host_paths(section: &mut Section, notes: &mut Notes) -> Option<Vec<String>> {
     let given = section.has("hostPaths");
     let directories = section.texts("hostPaths", notes);
     for found in directories.iter().filter(|it| !it.starts_with('/')) {
@@ -267,8 +277,61 @@ fn local_stores(root: &mut Section, notes: &mut Notes) -> Option<Vec<String>> {
             FieldProblem::Kind { found, wanted },
         );
     }
-    section.end(notes);
     given.then_some(directories)
+}
+
+fn network_policies(root: &mut Section, notes: &mut Notes) -> NetworkPolicies {
+    let is_managed = root.has("networkPolicy");
+    let mut section = root.section("networkPolicy", notes);
+    let is_enabled = section.flag("enabled", notes);
+    let has_clients = section.has("clients");
+    let mut peers = |field| {
+        let listed: Vec<StrictPeer> = section.list(field, notes);
+        listed.into_iter().map(|peer| peer.0).collect()
+    };
+    let mut allowed = AllowedPeers {
+        operator: peers("operator"),
+        clients: peers("clients"),
+        monitoring: peers("monitoring"),
+    };
+    section.end_strictly(notes);
+
+    if !has_clients {
+        let own_namespace = NetworkPolicyPeer {
+            pod_selector: Some(LabelSelector::default()),
+            ..NetworkPolicyPeer::default()
+        };
+        allowed.clients.push(own_namespace);
+    }
+    match (is_managed, is_enabled) {
+        (false, _) => NetworkPolicies::Unmanaged,
+        (true, false) => NetworkPolicies::Disabled,
+        (true, true) => NetworkPolicies::Enabled(allowed),
+    }
+}
+
+/// Rejects unknown fields. `NetworkPolicyPeer` ignores them, and a selector with a misspelled field selects everything.
+#[derive(Deserialize)]
+#[serde(try_from = "Value")]
+struct StrictPeer(NetworkPolicyPeer);
+
+impl TryFrom<Value> for StrictPeer {
+    type Error = String;
+
+    fn try_from(given: Value) -> Result<Self, Self::Error> {
+        let peer = NetworkPolicyPeer::deserialize(&given).map_err(|error| error.to_string())?;
+        let differences = compare(&given, &json!(peer));
+        let unknown = differences
+            .iter()
+            .find(|difference| difference.theirs.as_ref().is_some_and(|it| !it.is_null()));
+        match unknown {
+            Some(unknown) => Err(format!("unknown field {}", unknown.path)),
+            None if peer == NetworkPolicyPeer::default() => {
+                Err("expected podSelector, namespaceSelector or ipBlock".to_owned())
+            }
+            None => Ok(Self(peer)),
+        }
+    }
 }
 
 fn protection(root: &mut Section, notes: &mut Notes) -> Option<Protection> {

@@ -79,6 +79,8 @@ fn defaults_match_etcd_druid() {
             workers: workers(3),
         },
         local_stores: None,
+        isolates_host_paths: false,
+        network_policies: NetworkPolicies::Unmanaged,
         known_clients: false,
         image_pull_secrets: Vec::new(),
         protection: None,
@@ -129,7 +131,8 @@ fn everything() -> Value {
             "secret": {"concurrentSyncs": 1},
             "etcdOpsTask": {"concurrentSyncs": 9, "requeueInterval": "1s"},
         },
-        "localStores": {"hostPaths": ["/backups", "/more"]},
+        "localStores": {"hostPaths": ["/backups", "/more"], "isolateNamespaces": true},
+        "networkPolicy": {"enabled": false, "clients": [], "monitoring": [], "operator": []},
         "imagePullSecrets": [{ "name": "login" }],
         "sidecars": {"requireClientCertificate": true},
         "webhooks": {"etcdComponentProtection": {
@@ -188,6 +191,7 @@ fn every_field_is_read() {
     let directories = ["/backups", "/more"].map(str::to_owned);
     assert_eq!(config.local_stores, Some(directories.into()));
     assert!(config.known_clients);
+    assert!(config.isolates_host_paths);
     let protection = config.protection.unwrap();
     assert_eq!(
         protection.operator.to_string(),
@@ -519,5 +523,46 @@ fn pull_secrets_need_a_name_and_the_member_start_timeout_must_be_positive() {
         json!({ "controllers": { "etcd": { "memberStartTimeout": "0s" } } }),
     ] {
         assert_eq!(problems(invalid.clone()).len(), 1, "{invalid}");
+    }
+}
+
+#[test]
+fn network_policies_are_managed_only_if_the_section_exists() {
+    let policies = |file: Value| read(file).network_policies;
+    assert_eq!(policies(json!({})), NetworkPolicies::Unmanaged);
+    assert_eq!(
+        policies(json!({"networkPolicy": {}})),
+        NetworkPolicies::Disabled
+    );
+
+    for (section, expected) in [
+        (json!({"enabled": true}), json!([{"podSelector": {}}])),
+        (json!({"enabled": true, "clients": []}), json!([])),
+    ] {
+        let NetworkPolicies::Enabled(allowed) = policies(json!({"networkPolicy": section})) else {
+            panic!("the policies are enabled");
+        };
+        assert_eq!(json!(allowed.clients), expected);
+    }
+}
+
+#[test]
+fn a_misspelled_peer_is_rejected_instead_of_selecting_everything() {
+    for (peer, cause) in [
+        (
+            json!({"namespaceSelector": {"matchLabel": {"team": "a"}}}),
+            "unknown field /namespaceSelector/matchLabel",
+        ),
+        (json!({}), "expected podSelector"),
+    ] {
+        let file = json!({
+            "apiVersion": API_VERSION, "kind": KIND,
+            "networkPolicy": {"enabled": true, "monitoring": [peer]},
+        });
+        let error = Config::read(file).unwrap_err().to_string();
+        assert!(
+            error.contains("networkPolicy.monitoring[0]") && error.contains(cause),
+            "{error}"
+        );
     }
 }

@@ -22,6 +22,8 @@ pub struct HostPaths {
     pub allowed: Option<Vec<String>>,
     /// The host paths that the Etcd mounts. Earlier releases checked fewer paths, and their Etcds must keep working.
     pub mounted: BTreeSet<String>,
+    /// The namespace of the Leases that [reserve host paths](crate::host_path_owner). `None` reserves no path.
+    pub reservations_in: Option<String>,
 }
 
 impl HostPaths {
@@ -36,7 +38,7 @@ impl HostPaths {
     pub fn with_mounts_of<'a>(&self, pods: impl IntoIterator<Item = &'a PodSpec>) -> Self {
         let volumes = pods.into_iter().filter_map(|it| it.volumes.as_deref());
         Self {
-            mounted: volumes.flat_map(paths).cloned().collect(),
+            mounted: volumes.flat_map(host_paths_of).cloned().collect(),
             ..self.clone()
         }
     }
@@ -67,7 +69,7 @@ impl HostPaths {
 
     /// Checks `spec.volumes`.
     pub(super) fn check_volumes(&self, volumes: &[Volume]) -> Result<(), SpecError> {
-        paths(volumes)
+        host_paths_of(volumes)
             .filter(|it| !self.mounted.contains(*it))
             .try_for_each(|path| {
                 let parts = path.trim_end_matches('/').rsplit_once('/');
@@ -101,7 +103,7 @@ impl HostPaths {
     }
 }
 
-fn paths(volumes: &[Volume]) -> impl Iterator<Item = &String> {
+pub fn host_paths_of(volumes: &[Volume]) -> impl Iterator<Item = &String> {
     volumes
         .iter()
         .filter_map(|it| Some(&it.host_path.as_ref()?.path))

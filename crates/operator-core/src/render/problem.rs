@@ -212,6 +212,14 @@ pub enum SpecError {
         path: String,
         allowed: Vec<String>,
     },
+    /// A Local store or a volume uses a host path that another namespace has reserved.
+    #[error("the host path {path} is reserved for another namespace")]
+    HostPathReserved {
+        path: String,
+        namespace: String,
+        lease: String,
+        operator_namespace: String,
+    },
     /// A hibernated or recreated cluster would start with too few members for a quorum.
     #[error("spec.replicas is {replicas}, but the cluster has {members} members")]
     FewerThanMembers { replicas: u16, members: u16 },
@@ -318,6 +326,7 @@ impl SpecError {
             Self::VolumeCheckFailed { .. }
             | Self::DataVersionUnknown
             | Self::PeerUrlsChanged { .. }
+            | Self::HostPathReserved { .. }
             | Self::NoImageForData { .. } => "spec",
             Self::VolumeSmaller { .. } | Self::VolumeStays { .. } => "spec.storageCapacity",
             Self::ImageDiffersFromData { .. } | Self::ImageUnusable { .. } => "spec.etcd.image",
@@ -377,6 +386,7 @@ impl Diagnostic for SpecError {
             Self::BootstrapUnfinished => "BootstrapUnfinished",
             Self::SecretMissing { .. } => "SecretMissing",
             Self::HostPath { .. } => "HostPath",
+            Self::HostPathReserved { .. } => "HostPathReserved",
             Self::FewerThanMembers { .. } => "FewerThanMembers",
             Self::MemberRenamed { .. } => "MemberRenamed",
             Self::PeerUrlsChanged { .. } => "PeerUrlsChanged",
@@ -455,6 +465,11 @@ impl Diagnostic for SpecError {
                  localStores.hostPaths in the operator's configuration"
                     .to_owned()
             }
+            Self::HostPathReserved { namespace, lease, operator_namespace, .. } => format!(
+                "use another container or directory, or have an administrator run `kubectl annotate lease {lease} \
+                 --namespace {operator_namespace} {}={namespace}`",
+                druid_api::names::ALLOWED_NAMESPACES
+            ),
             Self::FewerThanMembers { members, .. } => format!(
                 "set spec.replicas to {members} first, then scale in: fewer replicas have no quorum, and removing \
                  members requires all of them to run"

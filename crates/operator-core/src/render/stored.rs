@@ -27,7 +27,8 @@ pub fn fill(object: &mut Value) {
 const OMITTED_WHEN_ZERO: &str = "initialDelaySeconds";
 
 /// The paths, by kind, that are compared as a single value regardless of field managers.
-const ATOMIC_PATHS: [(&str, &str); 3] = [
+const ATOMIC_PATHS: [(&str, &str); 4] = [
+    ("NetworkPolicy", "/spec/"),
     ("Service", "/spec/selector/"),
     ("Role", "/rules/"),
     ("RoleBinding", "/subjects/"),
@@ -63,7 +64,7 @@ fn without_empty(value: &mut Value) {
 /// earlier and no longer renders. The result is empty if and only if no request is needed.
 ///
 /// Fields that others added are ignored, except under atomic paths: an extra selector label makes a Service select no
-/// pod, and an extra rule grants members more permissions.
+/// pod, and an extra rule grants members more permissions or admits more peers.
 pub fn drift<T: serde::Serialize>(
     rendered: &T,
     existing: &Value,

@@ -101,12 +101,13 @@ pub enum Component {
     PodDisruptionBudget,
     ClientService,
     PeerService,
+    NetworkPolicy,
     ConfigMap,
     StatefulSet,
 }
 
 impl Component {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::ServiceAccount,
         Self::Role,
         Self::RoleBinding,
@@ -115,6 +116,7 @@ impl Component {
         Self::PodDisruptionBudget,
         Self::ClientService,
         Self::PeerService,
+        Self::NetworkPolicy,
         Self::ConfigMap,
         Self::StatefulSet,
     ];
@@ -129,6 +131,7 @@ impl Component {
             Self::PodDisruptionBudget => "PodDisruptionBudget",
             Self::ClientService => "ClientService",
             Self::PeerService => "PeerService",
+            Self::NetworkPolicy => "NetworkPolicy",
             Self::ConfigMap => "ConfigMap",
             Self::StatefulSet => "StatefulSet",
         }
@@ -144,6 +147,7 @@ impl Component {
             Self::PodDisruptionBudget => "POD_DISRUPTION_BUDGET",
             Self::ClientService => "CLIENT_SERVICE",
             Self::PeerService => "PEER_SERVICE",
+            Self::NetworkPolicy => "NETWORK_POLICY",
             Self::ConfigMap => "CONFIGMAP",
             Self::StatefulSet => "STATEFULSET",
         }

@@ -19,6 +19,7 @@ use serde_json::json;
 
 use super::{Context, Object};
 use crate::etcds::warning;
+use crate::host_path_owner::reserve_for_job;
 use crate::jobs;
 use crate::merge_patch::changes;
 use crate::object_key::ObjectKey;
@@ -189,6 +190,10 @@ impl Context {
             Ok(job) => job,
             Err(problems) => return self.refused(key, task, problems.to_string()).await,
         };
+        if let Err(error) = reserve_for_job(&self.client, paths, &job).await {
+            return self.refused(key, task, error.to_string()).await;
+        }
+
         let jobs: Api<Job> = Api::namespaced(self.client.clone(), &key.namespace);
         let params = PostParams::default();
         match with_timeout("create the Job", jobs.create(&params, &job)).await {

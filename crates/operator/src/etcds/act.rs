@@ -9,6 +9,7 @@ pub(super) mod disruption;
 pub(super) mod fence;
 pub(super) mod images;
 pub(super) mod maintenance;
+mod network_policy;
 pub(super) mod platform;
 pub(super) mod readiness_update;
 pub(super) mod removal;

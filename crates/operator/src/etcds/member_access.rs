@@ -29,6 +29,7 @@ use super::members::clients::{Clients, certificates};
 use super::members::hash_routes::HashRoutes;
 use super::members::network::{Network as _, PodNetwork};
 use super::observe::objects::{ClusterObjects, cluster_objects};
+use crate::host_path_owner::{ReservationError, reserve_for_job};
 use crate::object_key::ObjectKey;
 use crate::relay::{Channel, MemberClient, Relay, is_serving};
 
@@ -317,7 +318,14 @@ impl Cluster {
                 paths.add(name, &secret);
             }
         }
-        compaction::job(&spec, &set, settings, &paths)
+        let job = compaction::job(&spec, &set, settings, &paths)?;
+
+        let members = set.spec.as_ref().and_then(|it| it.template.spec.as_ref());
+        match reserve_for_job(&self.apis.client, &paths.with_mounts_of(members), &job).await {
+            Ok(()) => Ok(job),
+            Err(ReservationError::Api(error)) => Err(failed(&error)),
+            Err(refusal) => Err(TaskFailure::JobNotCreated(refusal.to_string())),
+        }
     }
 
     async fn etcd(&self) -> Result<api::Etcd, TaskFailure> {

@@ -119,7 +119,7 @@ async fn try_reconcile(
         Ok(_) | Err(_) => Stop::Now,
     };
     if deleted && stop == Stop::Now {
-        let gone = remove(&context.apis, key, &metadata, etcd.as_ref().ok()).await?;
+        let gone = remove(context, key, &metadata, etcd.as_ref().ok()).await?;
         return Ok(Some(if gone {
             Next::AwaitChange
         } else {

@@ -305,6 +305,8 @@ impl Operator {
         let images = ImageVector::default()
             .overridden_by(ImageVector::parse(&json!({ "images": overrides })).unwrap());
         let rollout = cluster.lock().unwrap().rollout.clone();
+        let host_paths = cluster.lock().unwrap().host_paths.clone();
+        let network_policies = cluster.lock().unwrap().network_policies.clone();
         let gate = deployment.gate.or(rollout.as_ref().map(|_| true));
         let gates = gate
             .into_iter()
@@ -325,7 +327,8 @@ impl Operator {
             rollout,
             images: images.clone(),
             namespaces: <_>::default(),
-            host_paths: <_>::default(),
+            host_paths,
+            network_policies,
             known_clients: false,
             image_pull_secrets: Vec::new(),
             instance: None,

@@ -7,6 +7,7 @@ use druid_api::conditions::{Kind, find};
 use druid_api::{Etcd, EtcdOpsTask, names};
 use druid_operator_core::etcds::{is_reconcile_requested, state};
 use druid_operator_core::leases::renew_time;
+use druid_operator_core::render::NetworkPolicies;
 use druid_operator_core::rollout::Entry;
 use druid_operator_core::verification::Run;
 use druid_sidecar_core::relay;
@@ -15,6 +16,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service, ServiceAccount};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::api::{Api, ApiResource, DynamicObject, ObjectMeta};
@@ -58,7 +60,7 @@ pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
         state::COMPONENT
     ));
     let drifted = &drift(Arc::clone(context));
-    let kinds = [
+    let mut kinds = vec![
         ApiResource::erase::<StatefulSet>(&()),
         ApiResource::erase::<Pod>(&()),
         ApiResource::erase::<Service>(&()),
@@ -70,6 +72,9 @@ pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
         // Kubernetes labels a PVC with the selector of its StatefulSet.
         ApiResource::erase::<PersistentVolumeClaim>(&()),
     ];
+    if matches!(context.network_policies, NetworkPolicies::Enabled(_)) {
+        kinds.push(ApiResource::erase::<NetworkPolicy>(&()));
+    }
     for kind in kinds {
         let watched = namespaces.watched().into_iter();
         let apis = watched.map(|it| match it {

@@ -161,6 +161,15 @@ where
     Ok(answer?.into_inner())
 }
 
+pub async fn delete(channel: &Channel, key: &str) -> Result<(), Status> {
+    let request = Range {
+        key: key.into(),
+        range_end: Vec::new(),
+    };
+    let _: Written = call(channel, "/etcdserverpb.KV/DeleteRange", request).await?;
+    Ok(())
+}
+
 /// Writes a key, and returns the revision of the acknowledged write.
 pub async fn put(channel: &Channel, key: &str, value: &str) -> Result<i64, Status> {
     let request = Put {

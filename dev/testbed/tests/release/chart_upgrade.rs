@@ -1,4 +1,4 @@
-//! Upgrades installations of the last chart without `memberImages` to the released chart.
+//! Upgrades installations of earlier charts to the released chart.
 //!
 //! The old chart runs the binary under test, so these tests cover the chart and the CRDs, not the operator's version skew.
 
@@ -13,7 +13,8 @@ use testbed::image;
 
 use crate::user::User;
 
-const OLD_CHART: &str = "9cd7a8a";
+const CHART_WITHOUT_MEMBER_IMAGES: &str = "9cd7a8a";
+const CHART_WITHOUT_ISOLATION: &str = "3b4c33c";
 
 /// The time for a new leader to reconcile the Etcd, and to start any image check or rolling update.
 const OBSERVATION: Duration = Duration::from_secs(15);
@@ -33,7 +34,7 @@ fn installation_with_its_own_images_restarts_no_member() {
         return;
     };
     let mut values = deploy::values(true, Some(&Build::loaded("old".to_owned())));
-    let members = install_old_chart(&user, &values);
+    let members = install_old_chart(&user, CHART_WITHOUT_MEMBER_IMAGES, &values);
     let vector = image_vector(&user);
     values.as_object_mut().unwrap().remove("image");
     user.run(&format!("echo '{values}' >new.json"));
@@ -68,7 +69,7 @@ fn installation_with_etcd_druids_images_keeps_them_until_it_opts_in() {
     tag.args([built_in.etcd, built_in.backup_restore, built_in.init]);
     xtask::command::succeed(&mut tag).unwrap();
 
-    let members = install_old_chart(&user, &json!({}));
+    let members = install_old_chart(&user, CHART_WITHOUT_MEMBER_IMAGES, &json!({}));
     let refusal = user.run("! helm upgrade druid $CHART -n druid-system 2>&1");
     assert!(refusal.contains("memberImages.repository: not set"));
     for flags in ["--reuse-values --set memberImages.repository=", ""] {
@@ -87,6 +88,27 @@ fn installation_with_etcd_druids_images_keeps_them_until_it_opts_in() {
     }
 }
 
+#[test]
+#[ignore = "slow: publishes a release and starts a node"]
+fn network_policies_reach_all_namespaces_and_restart_no_member() {
+    let Some(user) = with_loaded_images() else {
+        return;
+    };
+    let mut values = deploy::values(true, Some(&Build::loaded("old".to_owned())));
+    values["networkPolicy"] = json!({ "enabled": true });
+    let members = install_old_chart(&user, CHART_WITHOUT_ISOLATION, &values);
+    let policies = || user.run("kubectl get networkpolicies -o name");
+
+    upgrade(&user, "--reset-then-reuse-values", &members);
+    assert!(policies().contains("/main-members"));
+    let config = user.run("kubectl -n druid-system get configmap druid-config -o yaml");
+    assert!(!config.contains("isolateNamespaces"), "{config}");
+
+    let disable = "--reset-then-reuse-values --set networkPolicy.enabled=false";
+    upgrade(&user, disable, &members);
+    assert_eq!(policies(), "");
+}
+
 fn with_loaded_images() -> Option<User> {
     let user = User::with(Node::start)?;
     let archive = user.node.layout().directory().join("druid.tar");
@@ -96,9 +118,9 @@ fn with_loaded_images() -> Option<User> {
 }
 
 /// Installs the old chart with an Etcd, updates the CRDs, and returns the [`member_state`] before that update.
-fn install_old_chart(user: &User, values: &Value) -> String {
+fn install_old_chart(user: &User, commit: &str, values: &Value) -> String {
     user.run(&format!(
-        "git -c 'safe.directory=*' -C '{}' archive {OLD_CHART} charts/druid | tar -x
+        "git -c 'safe.directory=*' -C '{}' archive {commit} charts/druid | tar -x
         helm install druid charts/druid -n druid-system --create-namespace --wait --values - <<<'{values}'
         kubectl apply -f - <<<\"{ETCD}\"
         kubectl wait etcd/main --for=condition=AllMembersReady --timeout=3m",

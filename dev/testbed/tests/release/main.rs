@@ -6,6 +6,7 @@
 )]
 
 mod chart_upgrade;
+mod defaults;
 mod files;
 mod installation;
 mod registry;

@@ -62,7 +62,7 @@ fn codes_are_unique() {
     let mut codes: Vec<_> = codes.map(|it| it.to_string()).collect();
     codes.sort();
     codes.dedup();
-    assert_eq!(codes.len(), 30);
+    assert_eq!(codes.len(), 33);
 }
 
 #[test]

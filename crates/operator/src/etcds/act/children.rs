@@ -3,23 +3,26 @@
 //! An object with another owner is not changed.
 
 use druid_operator_core::render::{
-    Difference, Identity, Objects, applicable, before_apply, check_ownership, stored,
+    Difference, HostPaths, Identity, NetworkPolicies, Objects, applicable, before_apply,
+    check_ownership, stored,
 };
 use druid_operator_core::status::operation::{Code, Component, Failure};
 use futures_util::future::join_all;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{ConfigMap, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Service, ServiceAccount, Volume};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::api::{ApiResource, DynamicObject, ObjectMeta};
 use kube::{Resource, ResourceExt as _};
-use serde::Serialize;
+use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 
 use crate::etcds::apis::{Apis, MANAGER};
 use crate::etcds::error::Outdated;
 use crate::etcds::observe::view::EtcdView;
+use crate::host_path_owner::reserve;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Child {
@@ -74,33 +77,25 @@ pub(crate) fn children(objects: &Objects) -> Result<Vec<Child>, serde_json::Erro
 }
 
 /// Returns the kinds of objects that an Etcd owns.
-pub(crate) fn kinds() -> [(Component, ApiResource); 8] {
-    [
-        (
-            Component::StatefulSet,
-            ApiResource::erase::<StatefulSet>(&()),
-        ),
-        (Component::ConfigMap, ApiResource::erase::<ConfigMap>(&())),
-        (Component::ClientService, ApiResource::erase::<Service>(&())),
-        (
-            Component::PodDisruptionBudget,
-            ApiResource::erase::<PodDisruptionBudget>(&()),
-        ),
-        (Component::MemberLease, ApiResource::erase::<Lease>(&())),
-        (
-            Component::RoleBinding,
-            ApiResource::erase::<RoleBinding>(&()),
-        ),
-        (Component::Role, ApiResource::erase::<Role>(&())),
-        (
-            Component::ServiceAccount,
-            ApiResource::erase::<ServiceAccount>(&()),
-        ),
-    ]
+pub(crate) fn kinds(policies: &NetworkPolicies) -> Vec<ApiResource> {
+    let mut kinds = vec![
+        ApiResource::erase::<StatefulSet>(&()),
+        ApiResource::erase::<ConfigMap>(&()),
+        ApiResource::erase::<Service>(&()),
+        ApiResource::erase::<PodDisruptionBudget>(&()),
+        ApiResource::erase::<Lease>(&()),
+        ApiResource::erase::<RoleBinding>(&()),
+        ApiResource::erase::<Role>(&()),
+        ApiResource::erase::<ServiceAccount>(&()),
+    ];
+    if *policies != NetworkPolicies::Unmanaged {
+        kinds.push(ApiResource::erase::<NetworkPolicy>(&()));
+    }
+    kinds
 }
 
 /// Returns the stage in which a component is applied. A binding requires its Role, and pods require everything that
-/// they read at startup. Objects that only running pods use come last.
+/// they read at startup or that protects them. Objects that only running pods use come last.
 fn stage(component: Component) -> u8 {
     match component {
         Component::MemberLease | Component::SnapshotLease | Component::PodDisruptionBudget => 3,
@@ -110,6 +105,7 @@ fn stage(component: Component) -> u8 {
         | Component::Role
         | Component::ClientService
         | Component::PeerService
+        | Component::NetworkPolicy
         | Component::ConfigMap => 0,
     }
 }
@@ -123,12 +119,14 @@ const CONCURRENT_REQUESTS: usize = 3;
 pub(crate) struct Owner<'a> {
     pub(crate) etcd: &'a Identity,
     pub(crate) set: Option<&'a StatefulSet>,
+    pub(crate) host_paths: &'a HostPaths,
 }
 
 pub(crate) fn owner<'a>(view: &'a EtcdView<'_>) -> Owner<'a> {
     Owner {
         etcd: &view.spec().identity,
         set: view.stateful_set(),
+        host_paths: &view.host_paths,
     }
 }
 
@@ -182,6 +180,10 @@ async fn create_one(
     owner: Owner<'_>,
     child: &Child,
 ) -> Result<Option<Failure>, Outdated> {
+    if let Err(failure) = reserve_host_paths(apis, owner, child).await {
+        return Ok(Some(failure));
+    }
+
     let (kind, name, rendered) = (&child.kind, &child.name, child.rendered.clone());
     let applied = apis.apply(&owner.etcd.namespace, kind, name, rendered, None);
     match applied.await {
@@ -196,6 +198,10 @@ pub(crate) async fn sync_one(
     owner: Owner<'_>,
     child: &Child,
 ) -> Result<Option<Failure>, Outdated> {
+    if let Err(failure) = reserve_host_paths(apis, owner, child).await {
+        return Ok(Some(failure));
+    }
+
     let (namespace, kind, name) = (&owner.etcd.namespace, &child.kind, &child.name);
     let failed = |cause| Ok(Some(child.failure(namespace, Code::Sync, cause)));
     let existing = match apis.child(namespace, kind, name).await {
@@ -260,6 +266,20 @@ pub(crate) async fn sync_one(
     }
 }
 
+/// Precedes every write of an object, so that no pod template gets the host path of another namespace.
+async fn reserve_host_paths(apis: &Apis, owner: Owner<'_>, child: &Child) -> Result<(), Failure> {
+    let Some(volumes) = child.rendered.pointer("/spec/template/spec/volumes") else {
+        return Ok(());
+    };
+    let namespace = &owner.etcd.namespace;
+    let failure = |cause: String| child.failure(namespace, Code::Sync, cause);
+
+    let volumes =
+        Vec::<Volume>::deserialize(volumes).map_err(|error| failure(error.to_string()))?;
+    let reserved = Box::pin(reserve(&apis.client, owner.host_paths, namespace, &volumes));
+    reserved.await.map_err(|error| failure(error.to_string()))
+}
+
 impl Child {
     fn failure(&self, namespace: &str, code: fn(Component) -> Code, cause: String) -> Failure {
         let (kind, name) = (&self.kind.kind, &self.name);
@@ -293,6 +313,8 @@ fn drift(rendered: Value, existing: &DynamicObject) -> Result<Drift, serde_json:
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+
     use druid_operator_core::images::ImageVector;
     use druid_operator_core::render::{
         HostPaths, Release, RenderInputs, Settings, Spec, objects, owner_labels,
@@ -361,7 +383,12 @@ mod tests {
     }
 
     fn without_set(etcd: &Identity) -> Owner<'_> {
-        Owner { etcd, set: None }
+        static HOST_PATHS: LazyLock<HostPaths> = LazyLock::new(HostPaths::default);
+        Owner {
+            etcd,
+            set: None,
+            host_paths: &HOST_PATHS,
+        }
     }
 
     /// Returns all objects of an Etcd.
@@ -393,8 +420,8 @@ mod tests {
         let all = all_of(&etcd);
         assert_eq!(
             all.len(),
-            Component::ALL.len() + 1,
-            "two Leases of snapshots"
+            Component::ALL.len(),
+            "two Leases of snapshots, and no NetworkPolicy"
         );
         for child in &all {
             let api = Api::<DynamicObject>::namespaced_with(client.clone(), "foreign", &child.kind);
@@ -451,7 +478,15 @@ mod tests {
         let write = async |replicas: u8, set: Option<&StatefulSet>| {
             let mut child = child.clone();
             child.rendered["spec"]["replicas"] = json!(replicas);
-            let written = sync_one(&apis, Owner { etcd: &etcd, set }, &child).await;
+            let written = sync_one(
+                &apis,
+                Owner {
+                    set,
+                    ..without_set(&etcd)
+                },
+                &child,
+            )
+            .await;
             written.map(|failed| assert!(failed.is_none(), "{failed:?}"))
         };
         let api = Api::<StatefulSet>::namespaced(client, "late");

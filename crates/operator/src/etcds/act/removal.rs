@@ -12,6 +12,7 @@ use kube::api::{Api, ApiResource, ListParams, ObjectMeta, PostParams};
 use serde_json::json;
 
 use super::children::kinds;
+use crate::etcds::Context;
 use crate::etcds::apis::Apis;
 use crate::object_key::ObjectKey;
 use crate::request::{ApiError, ignore_not_found, with_timeout};
@@ -83,18 +84,19 @@ async fn is_namespace_terminating(apis: &Apis, key: &ObjectKey) -> bool {
 /// Deletes the Etcd's objects, unless they are to be orphaned. `etcd` is `None` if it cannot be parsed. Returns `true`
 /// once the operator's finalizer is removed.
 pub(crate) async fn remove(
-    apis: &Apis,
+    context: &Context,
     key: &ObjectKey,
     metadata: &ObjectMeta,
     etcd: Option<&Etcd>,
 ) -> Result<bool, ApiError> {
+    let apis = &context.apis;
     let finalizers = metadata.finalizers.clone().unwrap_or_default();
     if !finalizers.iter().any(|it| it == names::FINALIZER) {
         return Ok(true);
     }
     let orphans = finalizers.iter().any(|it| it == ORPHAN);
     let uid = metadata.uid.as_deref().unwrap_or_default();
-    if !orphans && remove_children(apis, key, uid).await? > 0 {
+    if !orphans && remove_children(context, key, uid).await? > 0 {
         if let Some(etcd) = etcd {
             let mut status = etcd.status.clone().unwrap_or_default();
             let operation = Operation {
@@ -121,12 +123,13 @@ pub(crate) async fn remove(
 }
 
 /// Deletes the objects that the Etcd owns. Returns how many still existed.
-async fn remove_children(apis: &Apis, key: &ObjectKey, uid: &str) -> Result<usize, ApiError> {
+async fn remove_children(context: &Context, key: &ObjectKey, uid: &str) -> Result<usize, ApiError> {
+    let apis = &context.apis;
     let labels = owner_labels(&key.name);
     let labels: Vec<_> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
     let params = ListParams::default().labels(&labels.join(","));
     let mut left = 0;
-    for (_, kind) in kinds() {
+    for kind in kinds(&context.network_policies) {
         let api: Api<kube::api::DynamicObject> =
             Api::namespaced_with(apis.client.clone(), &key.namespace, &kind);
         let found = with_timeout("list objects", api.list(&params)).await?;

@@ -19,6 +19,7 @@ use kube::ResourceExt;
 use super::children::{self, owner};
 use super::disruption::begin_disruption;
 use super::images::{admit_replacement_image, pin_template_image};
+use super::network_policy::{delete_disabled_policy, desired_policy};
 use super::source::check_source;
 use super::tls::{follow_ca_bundles, is_changing_tls, issue_certificates, stage_peer_tls};
 use super::volumes::{delete_leftover_claims, expand_volumes};
@@ -160,6 +161,7 @@ async fn apply(
     }
     // Rendered objects are large, and many reconciles wait for the API server at once.
     drop(objects);
+    all.extend(Box::pin(desired_policy(view)).await?);
     let is_blocked = !progress.failures.is_empty();
     let all: Vec<_> = all
         .into_iter()
@@ -179,6 +181,7 @@ async fn apply(
     } else {
         let failed = children::sync(apis, owner(view), &all).await?;
         progress.failures.extend(failed);
+        Box::pin(delete_disabled_policy(view)).await?;
     }
     drop(all);
     if progress.failures.is_empty() {

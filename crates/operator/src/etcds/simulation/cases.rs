@@ -17,6 +17,7 @@ mod repeated_tasks;
 mod restarts;
 mod scheduling;
 mod standard_status;
+mod tenants;
 mod tls;
 mod unreadable;
 mod volumes;

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use druid_api::TaskSnapshot;
 use druid_etcd::observe::Survey;
 use druid_operator_core::etcds::{BASE, NEXT};
+use druid_operator_core::render::{HostPaths, NetworkPolicies};
 use druid_operator_core::rollout::Policy;
 use druid_sidecar_core::lease::LEAVES;
 use druid_sidecar_core::relay::PREFIX;
@@ -131,6 +132,8 @@ pub(super) struct FakeCluster {
     pub(super) sidecars: relay::Sidecars,
     /// If set, operators start with the feature gate enabled.
     pub(super) rollout: Option<Policy>,
+    pub(super) host_paths: HostPaths,
+    pub(super) network_policies: NetworkPolicies,
     /// Keyed by pod name.
     pub(super) members: BTreeMap<String, Member>,
     /// The etcd version that last wrote to each volume.
@@ -195,6 +198,8 @@ impl FakeCluster {
             clock_lag: 0,
             sidecars: relay::Sidecars::default(),
             rollout: None,
+            host_paths: HostPaths::default(),
+            network_policies: NetworkPolicies::Unmanaged,
             members: BTreeMap::new(),
             data: BTreeMap::new(),
             leaders: BTreeMap::new(),
