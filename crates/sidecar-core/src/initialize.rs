@@ -465,7 +465,15 @@ pub enum Refusal {
     InterruptedRecovery,
 }
 
+/// The pods of a new cluster start at different times, and their DNS records appear with a delay.
+const PEER_START_GRACE: Duration = Duration::from_secs(20);
+
 impl Wait {
+    /// Returns whether the wait is a normal part of a start. Any other wait is reported, and causes a Warning Event.
+    pub fn is_expected(&self, waited: Duration) -> bool {
+        matches!(self, Self::PeerUnknown { .. }) && waited < PEER_START_GRACE
+    }
+
     /// Returns the delay before the next decision, given the time already spent waiting.
     pub fn retry_delay(&self, waited: Duration) -> Duration {
         match self {

@@ -244,7 +244,8 @@ impl Parts {
             if is_new {
                 tracing::warn!(%wait, "etcd start postponed");
             }
-            if is_new || reported_at.elapsed() > WAIT_REPORT_INTERVAL {
+            let is_due = is_new || reported_at.elapsed() > WAIT_REPORT_INTERVAL;
+            if is_due && !wait.is_expected(began.elapsed()) {
                 self.report_start(&wait.to_string()).await;
                 reported_at = Instant::now();
             }

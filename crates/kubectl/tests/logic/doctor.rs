@@ -355,6 +355,31 @@ fn healthy_cluster_has_no_findings() {
 }
 
 #[test]
+fn failed_probes_are_listed_unless_the_pod_was_starting() {
+    for (ready_since, is_listed) in [("02:50:10", false), ("02:50:01", true), ("02:58:00", true)] {
+        let mut pod = pod(0);
+        pod["status"]["startTime"] = json!("2026-11-24T02:50:00Z");
+        pod["status"]["conditions"][0]["lastTransitionTime"] =
+            json!(format!("2026-11-24T{ready_since}Z"));
+        let mut seen = healthy();
+        seen.pods = found(json!([pod]));
+        seen.events = found(json!([{
+            "metadata": {}, "type": "Warning", "reason": "Unhealthy", "message": "Readiness probe failed",
+            "involvedObject": { "kind": "Pod", "name": "main-0" },
+            "lastTimestamp": "2026-11-24T02:50:05Z",
+        }]));
+
+        let report = json!(diagnose(&seen, now())).to_string();
+
+        assert_eq!(
+            report.contains("Readiness probe"),
+            is_listed,
+            "{ready_since}"
+        );
+    }
+}
+
+#[test]
 fn halted_upgrade_has_a_remedy() {
     let mut seen = halted();
     let mut live = live();

@@ -557,6 +557,18 @@ fn leaving_member_starts_until_removed_and_does_not_rejoin() {
 }
 
 #[test]
+fn only_a_short_wait_for_a_starting_peer_is_expected() {
+    let starting_peer = Wait::PeerUnknown {
+        member: "main-0".to_owned(),
+        why: "no DNS record".to_owned(),
+    };
+
+    assert!(starting_peer.is_expected(Duration::from_secs(5)));
+    assert!(!starting_peer.is_expected(Duration::from_secs(30)));
+    assert!(!Wait::Retired.is_expected(Duration::ZERO));
+}
+
+#[test]
 fn retry_delay_grows_except_during_a_recovery() {
     let (task, why) = ("t".to_owned(), "w".to_owned());
     let (held, lease) = (Wait::Held { task }, Wait::Lease { why });

@@ -1,15 +1,19 @@
 //! Recent Warning Events.
 
 use druid_api::Time;
+use druid_operator_core::status::Lookup;
 use druid_upgrade::etcd::cluster::Answered;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::Event;
+use k8s_openapi::api::core::v1::{Event, Pod};
 use serde::Serialize;
 
 use super::DoctorInputs;
 
 const MAX_EVENTS: usize = 5;
 const MAX_AGE: SignedDuration = SignedDuration::from_hours(1);
+
+/// A pod that takes longer to become ready has not started normally.
+const MAX_NORMAL_START: SignedDuration = SignedDuration::from_mins(2);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -31,11 +35,17 @@ pub(super) fn events(
         Answered::Known(all) => all,
         Answered::Unknown(why) => return Answered::Unknown(why),
     };
+    let pods = match &observed.pods {
+        Lookup::Found(pods) => pods.as_slice(),
+        Lookup::Missing | Lookup::Unknown(_) => &[],
+    };
+
     let mut ours: Vec<_> = all
         .iter()
         .filter(|it| it.type_.as_deref() == Some("Warning") && is_about(it, etcd))
         .filter_map(|it| Some((last_seen(it)?, it)))
         .filter(|(at, _)| now.duration_since(*at) <= MAX_AGE)
+        .filter(|(at, event)| !is_probe_failure_during_start(event, *at, pods))
         .collect();
     ours.sort_by(|(a, _), (b, _)| b.cmp(a));
     let warnings = ours
@@ -53,6 +63,29 @@ fn is_about(event: &Event, etcd: &str) -> bool {
         .filter(|(_, at)| at.parse::<u16>().is_ok());
     let claim = pod.and_then(|(before, _)| before.strip_suffix(etcd));
     name == etcd || claim.is_some_and(|it| it.is_empty() || it.ends_with('-'))
+}
+
+/// The kubelet reports failed readiness probes in every start of a pod, because etcd needs a few seconds.
+fn is_probe_failure_during_start(event: &Event, seen_at: Timestamp, pods: &[Pod]) -> bool {
+    if event.reason.as_deref() != Some("Unhealthy") {
+        return false;
+    }
+
+    let mut pods = pods.iter();
+    let pod = pods.find(|pod| pod.metadata.name == event.involved_object.name);
+    pod.and_then(end_of_normal_start)
+        .is_some_and(|ready_at| seen_at <= ready_at)
+}
+
+/// Returns when the pod became ready, if that was soon after its start and it has been ready since.
+fn end_of_normal_start(pod: &Pod) -> Option<Timestamp> {
+    let status = pod.status.as_ref()?;
+    let mut conditions = status.conditions.iter().flatten();
+    let ready = conditions.find(|it| it.type_ == "Ready" && it.status == "True")?;
+
+    let started_at = status.start_time.as_ref()?.0;
+    let ready_at = ready.last_transition_time.as_ref()?.0;
+    (ready_at.duration_since(started_at) <= MAX_NORMAL_START).then_some(ready_at)
 }
 
 fn last_seen(event: &Event) -> Option<Timestamp> {
