@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 
 use druid_api::{EtcdCopyBackupsTask, EtcdCopyBackupsTaskStatus, names};
 use druid_upgrade::problem::Diagnostic;
+use druid_util::lines::{MAX_ERROR_CHARS, excerpt};
 use jiff::Timestamp;
 use thiserror::Error;
 
@@ -31,7 +32,7 @@ use crate::render::{
 pub use status::Notice;
 use status::{mirrored, succeeded};
 
-/// The reason why a task cannot start. `Display` produces `status.lastError`.
+/// The reason why a task makes no progress. `Display` produces `status.lastError`.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CopyBlocker {
     /// The spec is invalid, or Secrets are missing.
@@ -46,6 +47,8 @@ pub enum CopyBlocker {
     Refused(String),
     #[error("the copy Job cannot run: {}; after a change of the task, delete its Job", .0.with_remedy())]
     Pod(PodBlocker),
+    #[error("the last attempt failed: {0}")]
+    Attempt(String),
 }
 
 fn problems_text(problems: &SpecErrors) -> String {
@@ -68,7 +71,7 @@ pub enum JobState {
     },
     Running {
         uid: String,
-        blocker: Option<PodBlocker>,
+        blocker: Option<CopyBlocker>,
     },
     Ended {
         uid: String,
@@ -104,10 +107,18 @@ impl JobState {
             },
             None => Self::Running {
                 uid,
-                blocker: observed.blocker.clone(),
+                blocker: blocker_of_running(observed),
             },
         }
     }
+}
+
+fn blocker_of_running(observed: &ObservedJob) -> Option<CopyBlocker> {
+    if let Some(blocker) = &observed.blocker {
+        return Some(CopyBlocker::Pod(blocker.clone()));
+    }
+    let error = observed.last_error(COPY_CONTAINER)?;
+    Some(CopyBlocker::Attempt(excerpt(error, MAX_ERROR_CHARS)))
 }
 
 /// The observed state that the decision depends on.
@@ -180,7 +191,7 @@ fn finalize(job: &JobState) -> Option<Act<'_>> {
 
 fn next_action<'a>(inputs: &CopyTaskInputs<'a>) -> (Option<Act<'a>>, Option<CopyBlocker>) {
     match inputs.job {
-        JobState::Running { blocker, .. } => return (None, blocker.clone().map(CopyBlocker::Pod)),
+        JobState::Running { blocker, .. } => return (None, blocker.clone()),
         // The Job has no deadline, so its pod would run forever. The status records the success before the deletion.
         JobState::Ended {
             uid,

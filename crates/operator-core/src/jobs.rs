@@ -34,6 +34,24 @@ impl ObservedJob {
             .or_else(|| outcome(&self.job))
     }
 
+    /// Returns the last line of the termination message, if the latest run of `container` that has ended has failed.
+    pub fn last_error(&self, container: &str) -> Option<&str> {
+        let statuses = self
+            .pod
+            .as_ref()?
+            .status
+            .as_ref()?
+            .container_statuses
+            .as_ref()?;
+        let own = statuses.iter().find(|status| status.name == container)?;
+        let mut states = own.state.iter().chain(&own.last_state);
+        let exit = states.find_map(|state| state.terminated.as_ref())?;
+        if exit.exit_code == 0 {
+            return None;
+        }
+        exit.message.as_deref()?.trim_end().lines().next_back()
+    }
+
     /// Returns whether Kubernetes still runs the Job.
     pub fn is_active(&self) -> bool {
         outcome(&self.job).is_none()

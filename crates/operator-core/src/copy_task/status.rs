@@ -39,7 +39,16 @@ pub(super) fn mirrored(
         JobState::Refused { .. } | JobState::Running { .. } => None,
         JobState::Ended { how, .. } => Some(condition(how, before, now)),
     };
-    let standard = standard_condition(result.as_ref(), problem).map(|finding| {
+
+    // The pod of a failed Job is gone, so only the status still has the cause.
+    let has_failed = matches!(job, JobState::Ended { how, .. } if !how.complete);
+    let last_error = if has_failed {
+        status.and_then(|status| status.last_error.clone())
+    } else {
+        problem.map(ToString::to_string)
+    };
+
+    let standard = standard_condition(result.as_ref(), last_error.as_deref()).map(|finding| {
         let previous = before
             .iter()
             .find(|condition| condition.kind == finding.kind.word());
@@ -49,19 +58,21 @@ pub(super) fn mirrored(
     EtcdCopyBackupsTaskStatus {
         conditions: Some(result.into_iter().chain(standard).collect()),
         observed_generation: task.metadata.generation,
-        last_error: problem.map(ToString::to_string),
+        last_error,
     }
 }
 
 /// Returns the condition from which Helm and Flux read the state. They take a task without one for successful.
-fn standard_condition(
-    result: Option<&Condition>,
-    problem: Option<&CopyBlocker>,
-) -> Option<Finding> {
-    let (kind, reason, message) = match (result, problem) {
+fn standard_condition(result: Option<&Condition>, last_error: Option<&str>) -> Option<Finding> {
+    let (kind, reason, message) = match (result, last_error) {
         (Some(result), _) if result.kind == SUCCEEDED => return None,
-        (Some(failure), _) => (Kind::Stalled, FAILED, failure.message.clone()),
-        (None, Some(problem)) => (Kind::Reconciling, "Pending", problem.to_string()),
+        (Some(failure), Some(error)) => (
+            Kind::Stalled,
+            FAILED,
+            format!("{}; {error}", failure.message),
+        ),
+        (Some(failure), None) => (Kind::Stalled, FAILED, failure.message.clone()),
+        (None, Some(error)) => (Kind::Reconciling, "Pending", error.to_owned()),
         (None, None) => (
             Kind::Reconciling,
             "InProgress",
@@ -118,9 +129,14 @@ impl Notice {
     ) -> Option<Self> {
         if let Some(problem) = problem {
             let note = problem.to_string();
+            let has_started = matches!(problem, CopyBlocker::Attempt(_));
             return (before.last_error.as_ref() != Some(&note)).then_some(Self {
                 warning: true,
-                reason: "NotStarted",
+                reason: if has_started {
+                    "AttemptFailed"
+                } else {
+                    "NotStarted"
+                },
                 note,
             });
         }

@@ -153,6 +153,33 @@ fn only_a_failed_task_recreates_its_deleted_job() {
 }
 
 #[test]
+fn the_error_of_the_last_attempt_outlives_the_pod() {
+    let task = local(&seen());
+    let wanted = CopySpec::parse(&task).unwrap();
+    let exit =
+        json!({ "exitCode": 1, "message": "listing\ndruid copy: the source has no snapshots\n" });
+    let container = json!({ "name": COPY_CONTAINER, "lastState": { "terminated": exit } });
+    let crash_looping = ObservedJob {
+        job: copy_job(&wanted, &images(), &[], &HostPaths::default()).unwrap(),
+        pod: serde_json::from_value(json!({ "status": { "containerStatuses": [container] } }))
+            .unwrap(),
+        blocker: None,
+    };
+    let expected = "the last attempt failed: druid copy: the source has no snapshots";
+
+    let (running, event, _) = decided(&task, &[], &JobState::of(&crash_looping, "t", false));
+    assert_eq!(
+        (&running["lastError"], event),
+        (&json!(expected), Some("AttemptFailed"))
+    );
+
+    let (failed, _, _) = decided(&local(&running), &[], &over(false));
+    assert_eq!(failed["lastError"], expected);
+    let (succeeded, _, _) = decided(&local(&running), &[], &over(true));
+    assert_eq!(succeeded["lastError"], Value::Null);
+}
+
+#[test]
 fn job_is_recreated_once_data_loss_is_accepted() {
     let mut task = local(&seen());
     let job = |task: &EtcdCopyBackupsTask, ended: Option<&str>| {

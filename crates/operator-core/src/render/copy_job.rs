@@ -262,6 +262,7 @@ fn container(spec: &CopySpec, images: &Images) -> Container {
         name: COPY_CONTAINER.to_owned(),
         resources: spec.resources.clone(),
         security_context: Some(security::of_container(User::Nonroot)),
+        termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         volume_mounts: Some(mounts),
         ..Container::default()
     };

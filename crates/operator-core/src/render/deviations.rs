@@ -106,7 +106,7 @@ const JOB: &str = "Job";
 const ROLE: &str = "Role";
 const SET: &str = "StatefulSet";
 
-pub const FIELDS: [Deviation; 53] = [
+pub const FIELDS: [Deviation; 54] = [
     // With etcd-druid, a Job's pod counts as a member, which allows one eviction too many.
     added(
         BUDGET,
@@ -135,6 +135,13 @@ pub const FIELDS: [Deviation; 53] = [
         JOB,
         "/spec/template/spec/containers/0/env/*",
         r#"{"name":"REQUIRE_SNAPSHOTS","value":"true"}"#,
+    ),
+    // Kubernetes deletes the pod of a failed copy with its log, so the task's status needs the error.
+    changed(
+        JOB,
+        "/spec/template/spec/containers/0/terminationMessagePolicy",
+        r#""File""#,
+        r#""FallbackToLogsOnError""#,
     ),
     // Scratch volumes do not block the cluster autoscaler: `eviction.rs`.
     added(SET, EVICTABLE, r#""etcd-home,backup-restore-home""#),
