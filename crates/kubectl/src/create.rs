@@ -12,6 +12,7 @@ use druid_upgrade::etcd::version::Minor;
 use druid_util::lines::{Line, Lines};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::ListParams;
 
 use super::args::{CreateArgs, Format};
 use super::connect::Cluster;
@@ -20,7 +21,7 @@ use super::output::{INTERRUPTED, eprint_line, say, show};
 use super::reconciliation::follow;
 use crate::logic::create::{
     CreateOptions, ImageSource, ImagesUnknown, Refusal, image_source, manifest, read_releases,
-    require_same, select_version, specified_version,
+    require_same, require_unused_store, select_version, specified_version,
 };
 use crate::logic::{Reconciliation, ReconciliationState};
 
@@ -75,6 +76,7 @@ async fn create(
     // This check comes first, because it names a missing namespace, in which every Secret would be missing too.
     cluster.require_storable(&etcd).await?;
     check_secrets(cluster, options).await?;
+    check_store(cluster, &etcd).await?;
 
     cluster.create_etcd(&etcd).await?;
     Ok((etcd, options.summary(version)))
@@ -169,6 +171,20 @@ async fn check_secrets(cluster: &Cluster, options: &CreateOptions) -> Result<(),
         secrets.insert(name, secret);
     }
     options.check_secrets(&secrets)
+}
+
+async fn check_store(cluster: &Cluster, etcd: &Etcd) -> Result<(), Refusal> {
+    let api = cluster.of::<Etcd>(Some(&cluster.namespace));
+    match Box::pin(cluster.listed("list the Etcds", &api, ListParams::default())).await {
+        Ok(others) => require_unused_store(etcd, &others),
+        // Creating an Etcd does not require the permission to list them, and the sidecars report a second writer.
+        Err(cause) => {
+            eprint_line(format_args!(
+                "warning: cannot check whether another Etcd uses the store: {cause}"
+            ));
+            Ok(())
+        }
+    }
 }
 
 /// Waits until the Etcd is ready and backed up, and prints each change of its state.

@@ -790,7 +790,12 @@ fn restore_backup(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
         Store::None | Store::Empty => None,
         Store::Unknown(why) => refuse(Refusal::StoreUnknown { why: why.clone() }),
         Store::Holds(_) | Store::Contested(_) if inputs.has_peers() => {
-            refuse(Refusal::NoQuorum { why })
+            let hint = if inputs.ran == RunHistory::Before {
+                ""
+            } else {
+                "; its store prefix already has backups, and a new cluster needs an unused prefix"
+            };
+            refuse(Refusal::NoQuorum { why: why + hint })
         }
         Store::Contested(why) => refuse(Refusal::StoreContested { why: why.clone() }),
         Store::Holds(_) => Some(replace_data(inputs, Action::Restore)),

@@ -221,12 +221,9 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
         sender,
     } = Prepared::new(args, source, environment, &mut tasks)?;
     let certificates = certificates(args)?;
-    let listener = serve::listen(args.server_port)
-        .await
-        .map_err(|source| ServerError::Listen {
-            port: args.server_port,
-            source,
-        })?;
+    let port = args.server_port;
+    let listener = serve::listen(port).await;
+    let listener = listener.map_err(|source| ServerError::Listen { port, source })?;
     let (stop, stopped) = watch::channel(false);
     let (refresh, refresh_requests) = Refresh::channel();
     let follow = LeaderWatch {
@@ -261,7 +258,7 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
         tasks.spawn(Arc::clone(&shared.monitor).observe_volume(Arc::clone(&api)));
         tasks.spawn(relay::serve(Arc::clone(&shared.leases), Arc::clone(&api)));
     }
-    tracing::info!(port = args.server_port, "serving");
+    tracing::info!(port, "serving");
     let server = tokio::spawn(serve::serve(listener, certificates, api, stopped));
 
     shutdown::await_signal()

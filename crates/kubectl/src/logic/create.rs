@@ -346,6 +346,32 @@ pub fn specified_version(etcd: &Etcd) -> Option<Minor> {
     etcd.spec.upgrade.as_ref()?.version.as_ref()?.parse().ok()
 }
 
+/// Fails if one of the `others` in the namespace has the same store. The new Etcd would restore its backup, and both would
+/// then write to one prefix.
+pub fn require_unused_store(wanted: &Etcd, others: &[Etcd]) -> Result<(), Refusal> {
+    let Some(store) = &wanted.spec.backup.store else {
+        return Ok(());
+    };
+
+    for other in others {
+        let backup = &other.spec.backup;
+        let mut stores = backup.store.iter().chain(backup.secondary_store.as_deref());
+        if stores.any(|used| is_same_location(used, store)) {
+            let name = other.metadata.name.clone().unwrap_or_default();
+            return Err(Refusal::StoreInUse(name));
+        }
+    }
+    Ok(())
+}
+
+/// Another Secret may name another server, whose buckets have their own names.
+fn is_same_location(one: &Store, other: &Store) -> bool {
+    one.container == other.container
+        && one.prefix.trim_matches('/') == other.prefix.trim_matches('/')
+        && one.secret_ref == other.secret_ref
+        && one.endpoint_override == other.endpoint_override
+}
+
 /// Succeeds if an existing Etcd is the one that the command would create.
 pub fn require_same(existing: &Etcd, wanted: &Etcd) -> Result<(), Refusal> {
     let namespace = wanted.metadata.namespace.clone().unwrap_or_default();

@@ -8,7 +8,7 @@ use druid_kubectl::logic::ReconciliationState;
 use druid_kubectl::logic::create::{
     CreateOptions, CreateWarning, ImageSource, ImagesUnknown, Refusal, Requests, Spread,
     StoreCredentials, StoreUrl, StoreUrlError, image_source, manifest, read_releases, require_same,
-    select_version,
+    require_unused_store, select_version,
 };
 use druid_upgrade::etcd::version::Minor;
 use druid_util::quantity::Quantity;
@@ -272,6 +272,17 @@ fn existing_etcd_must_have_the_same_spec() {
     deleted["metadata"]["deletionTimestamp"] = json!("2026-11-24T10:20:30Z");
     let refusal = require_same(&serde_json::from_value(deleted).unwrap(), &wanted);
     assert!(matches!(refusal, Err(Refusal::BeingDeleted { .. })));
+}
+
+#[test]
+fn the_store_of_another_etcd_is_refused() {
+    let others = [etcd(&options("s3://my-bucket/used"))];
+
+    let same = require_unused_store(&etcd(&options("s3://my-bucket/used/")), &others);
+    let beside = require_unused_store(&etcd(&options("s3://my-bucket/used-2")), &others);
+
+    assert!(matches!(same, Err(Refusal::StoreInUse(_))));
+    assert_eq!(beside, Ok(()));
 }
 
 #[test]

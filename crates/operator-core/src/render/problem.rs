@@ -466,8 +466,8 @@ impl Diagnostic for SpecError {
                     .to_owned()
             }
             Self::HostPathReserved { namespace, lease, operator_namespace, .. } => format!(
-                "use another container or directory, or have an administrator run `kubectl annotate lease {lease} \
-                 --namespace {operator_namespace} {}={namespace}`",
+                "use another container or directory, or have an administrator add {namespace} to the comma-separated \
+                 annotation {} of the Lease {operator_namespace}/{lease}",
                 druid_api::names::ALLOWED_NAMESPACES
             ),
             Self::FewerThanMembers { members, .. } => format!(

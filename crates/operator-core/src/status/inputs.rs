@@ -59,6 +59,7 @@ impl fmt::Display for ScaleIn {
 
 /// Everything that determines the status.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub struct StatusInputs {
     pub namespace: String,
     /// The name of the Etcd.

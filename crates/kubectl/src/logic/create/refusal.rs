@@ -59,6 +59,11 @@ pub enum Refusal {
         "BeingDeleted: Etcd {namespace}/{name} is being deleted; wait until it is gone, or choose another name"
     )]
     BeingDeleted { namespace: String, name: String },
+    #[error(
+        "StoreInUse: Etcd {0} already backs up to this bucket and prefix; choose another prefix in --store, or see \
+         docs/guides/clone.md to start from its data"
+    )]
+    StoreInUse(String),
 }
 
 /// Why the operator's images cannot be determined.
