@@ -12,6 +12,7 @@ use druid_backup_core::names::Kind;
 use druid_backup_core::timeline::{Reason, Timeline};
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
+use jiff::Timestamp;
 
 /// The end of the history in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,10 +73,42 @@ pub fn compare<E>(
     Ok(found)
 }
 
-/// Returns whether a task that failed can explain why the selected timeline is ahead of data that had every backed-up write
-/// when the task stopped it. The seed stores the uncommitted end of its WAL and the restored snapshot before it replaces
-/// any data. No client has seen either, so the members must restart without them.
-pub fn is_left_by_failed_task(listing: &Listing, local: &LocalHistory) -> bool {
+/// A task stopped the member while its data had every backed-up write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum TaskHold {
+    /// The member has not started since.
+    Current,
+    /// The member started again with the same data at this time.
+    Ended(Timestamp),
+}
+
+/// Like [`compare`], for the start decision. The snapshots that a failed task has left count as another history.
+pub fn compare_at_start<E>(
+    listing: &Listing,
+    writer: Option<&str>,
+    local: &LocalHistory,
+    hold: Option<TaskHold>,
+    read: impl FnMut(&Object, Revision) -> Result<Option<Fingerprint>, E>,
+) -> Result<History, E> {
+    if hold.is_some_and(|hold| is_left_by_failed_task(listing, local, hold)) {
+        return Ok(History::Other);
+    }
+    compare(listing, writer, local, read)
+}
+
+/// Returns whether a task that failed can explain why the selected timeline is ahead of the data.
+///
+/// The seed stores the uncommitted end of its WAL and the restored snapshot before it replaces any data. No client has seen
+/// either, so the members must start without them, however often they restart. The explanation ends with the next snapshot:
+/// if the store is ahead after that, the volumes were set back.
+fn is_left_by_failed_task(listing: &Listing, local: &LocalHistory, hold: TaskHold) -> bool {
+    if let TaskHold::Ended(ended) = hold {
+        let mut snapshots = listing.snapshots().iter();
+        if snapshots.any(|snapshot| listing.date(snapshot) > ended) {
+            return false;
+        }
+    }
+
     let timeline = listing.timeline();
     timeline.is_unclaimed() || compare_cluster_ids(timeline, local) == History::Same
 }

@@ -8,7 +8,7 @@ use druid_backup_core::restorable::coverage_by_name;
 use druid_backup_core::timeline::TimelineSelector;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::backup_report::RestoreReport;
-use druid_sidecar_core::continuity::{self, LocalHistory};
+use druid_sidecar_core::continuity::{self, LocalHistory, TaskHold};
 use druid_sidecar_core::initialize::Store;
 use druid_store::location::Location;
 use tokio::runtime::Handle;
@@ -42,18 +42,16 @@ impl StoreBackups {
     }
 
     /// Checks whether a restore would continue the history of the data.
-    pub(crate) async fn continues(&self, local: LocalHistory) -> Result<History, String> {
+    pub(crate) async fn continues(
+        &self,
+        local: LocalHistory,
+        hold: Option<TaskHold>,
+    ) -> Result<History, String> {
         let Ok(listing) = self.own_timeline(&list(&self.location).await?) else {
             return Ok(History::Other);
         };
-        let task = self.restorer.dir.held_while_current();
-        if task.map_err(|it| it.to_string())?.is_some()
-            && continuity::is_left_by_failed_task(&listing, &local)
-        {
-            return Ok(History::Other);
-        }
         let (this, runtime) = (self.clone(), Handle::current());
-        blocking(move || this.compare(&runtime, &listing, &local)).await
+        blocking(move || this.compare(&runtime, &listing, &local, hold)).await
     }
 
     /// Restores on a new timeline. The old data directory is moved aside only once the new one is backed up.
@@ -93,6 +91,7 @@ impl StoreBackups {
         runtime: &Handle,
         listing: &Listing,
         local: &LocalHistory,
+        hold: Option<TaskHold>,
     ) -> Result<History, ReadError> {
         let Restorer { spool, writer, .. } = &self.restorer;
         if let Err(error) = create_dir(spool) {
@@ -114,7 +113,7 @@ impl StoreBackups {
                 found => found,
             }
         };
-        continuity::compare(listing, writer.as_deref(), local, read)
+        continuity::compare_at_start(listing, writer.as_deref(), local, hold, read)
     }
 }
 

@@ -226,6 +226,7 @@ impl Parts {
                     }
                     self.seed.replay.discard();
                     self.act(action, &config).await?;
+                    self.seed.end_hold(action).await;
                     return self.data.hold(false).await.map_err(InitError::Data);
                 }
                 Decision::Obey(order, action) => {

@@ -2,7 +2,6 @@
 //! protocol is defined in `druid_sidecar_core::recovery`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use druid_backup_core::point::Target;
 use druid_backup_core::timeline::Reason;
@@ -10,7 +9,7 @@ use druid_etcd_format::Revision;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::initialize::{Action, Data, LeaseInstruction, Volume};
 use druid_sidecar_core::recovery::{
-    Instruction, InstructionAction, Lineage, MemberData, Memory, Order, OrderProgress, SeedOutcome,
+    Instruction, InstructionAction, MemberData, Memory, Order, OrderProgress, SeedOutcome,
 };
 
 use super::api::Api;
@@ -19,10 +18,7 @@ use super::mounted_config::MemberConfig;
 use super::peer_urls::{stop_etcd, wrapper_port};
 use super::restorer::{self, RestoreRequest};
 use super::seed::wal_replay::ReplayOn;
-use super::seed::{Journal, Seed, final_backup};
-
-/// A store that does not respond must not delay the data report beyond the operator's default timeout.
-const LINEAGE_TIMEOUT: Duration = Duration::from_mins(2);
+use super::seed::{Journal, final_backup};
 
 /// How far an order got in one initialization.
 enum Executed {
@@ -147,6 +143,7 @@ impl Parts {
         };
         if let Executed::Completely = executed {
             self.remember(memory.done()).await?;
+            self.seed.end_hold(action).await;
             self.data.hold(false).await.map_err(InitError::Data)?;
         }
         Ok(executed)
@@ -301,31 +298,6 @@ impl Parts {
         Ok(Executed::Completely)
     }
 
-    /// Compares the data with the store once per task, because a hold is reported every second.
-    async fn lineage(&self, task: &str) -> Lineage {
-        let mut known = self.seed.lineage.lock().await;
-        if let Some((_, lineage)) = known.as_ref().filter(|(of, _)| of == task) {
-            return lineage.clone();
-        }
-        let compared =
-            tokio::time::timeout(LINEAGE_TIMEOUT, self.seed.blocking(Seed::compare)).await;
-        let compared = compared
-            .unwrap_or_else(|_| Err("the comparison with the backup store timed out".to_owned()));
-        let lineage = compared.unwrap_or_else(|why| Lineage::Unknown { why });
-        let (name, is_current) = (task.to_owned(), lineage == Lineage::Current);
-        let recorded = self
-            .seed
-            .blocking(move |it, _| Ok(it.dir.remember_held_while(&name, is_current)?));
-        if let Err(error) = recorded.await {
-            tracing::warn!(
-                error,
-                "recording the comparison with the backup store failed"
-            );
-        }
-        *known = Some((task.to_owned(), lineage.clone()));
-        lineage
-    }
-
     /// Reports progress if the Lease contains an order.
     pub(super) async fn report(
         &self,
@@ -341,7 +313,7 @@ impl Parts {
             OrderProgress::Holds {
                 data: MemberData::Data { .. },
             } if instruction.revokes.is_none() => {
-                report.lineage = Some(self.lineage(&instruction.task).await);
+                report.lineage = Some(self.seed.lineage(&instruction.task).await);
             }
             OrderProgress::Done => {
                 report.outcome = self

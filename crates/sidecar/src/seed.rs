@@ -1,6 +1,7 @@
 //! The blocking operations of a member that may become the seed of a recovery or a restore task.
 
 pub(super) mod final_backup;
+mod hold;
 pub(super) mod wal_replay;
 
 use std::error::Error;
@@ -51,8 +52,8 @@ pub(crate) struct Seed {
     pub(crate) dir: DataDir,
     pub(crate) store: Option<Verifier>,
     pub(crate) replay: WalReplay,
-    /// The last comparison with the store, and its task.
-    pub(crate) lineage: Mutex<Option<(String, Lineage)>>,
+    /// The comparison with the store for the current hold.
+    comparison: Mutex<Option<hold::Comparison>>,
 }
 
 /// What a seed order must know after a restart. The JSON field names are a stored format.
@@ -74,7 +75,7 @@ impl Seed {
             replay: WalReplay::new(&dir),
             dir,
             store,
-            lineage: Mutex::default(),
+            comparison: Mutex::default(),
         }
     }
 

@@ -5,8 +5,10 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 
+use druid_sidecar_core::continuity::TaskHold;
 use druid_sidecar_core::recovery::Memory;
 use druid_sidecar_core::shared::VolumeRecord;
+use jiff::Timestamp;
 
 use super::{DataDir, DataDirError, step, sync_dir};
 
@@ -14,6 +16,8 @@ use super::{DataDir, DataDirError, step, sync_dir};
 const RECOVERED: &str = "recovered";
 /// The file that exists while the member is on hold. It is empty, or names the task that found the data current.
 const HELD: &str = "held";
+/// The file that contains the time at which such a task released the member, which then kept its data.
+const RELEASED: &str = "released";
 /// The file that exists while the cluster has members of another Etcd.
 const SHARED: &str = "shared";
 /// The file that contains the UID of the member Lease with which etcd last ran.
@@ -50,17 +54,36 @@ impl DataDir {
         self.remove_record(HELD)
     }
 
+    /// Returns the latest hold at which the data had every backed-up write. An invalid file counts as no such hold.
+    pub fn task_hold(&self) -> Result<Option<TaskHold>, DataDirError> {
+        if self.held_while_current()?.is_some() {
+            return Ok(Some(TaskHold::Current));
+        }
+        let released = self.read_record(RELEASED)?;
+        Ok(released
+            .and_then(|time| time.parse().ok())
+            .map(TaskHold::Ended))
+    }
+
+    /// Records the end of a [`TaskHold::Current`].
+    pub fn remember_release(&self, time: Timestamp) -> Result<(), DataDirError> {
+        self.write(RELEASED, &time.to_string())
+    }
+
     /// Returns the task of the hold, if the data had every backed-up write when that task stopped the member.
-    pub fn held_while_current(&self) -> Result<Option<String>, DataDirError> {
+    fn held_while_current(&self) -> Result<Option<String>, DataDirError> {
         Ok(self.read_record(HELD)?.filter(|it| !it.is_empty()))
     }
 
     /// Adds a comparison with the store to the hold. Data stays current for its task, whose seed extends the store.
     pub fn remember_held_while(&self, task: &str, is_current: bool) -> Result<(), DataDirError> {
-        if self.held_while_current()?.as_deref() == Some(task) {
-            return Ok(());
+        let recorded = self.held_while_current()?;
+        match recorded.as_deref() {
+            Some(recorded) if recorded == task => Ok(()),
+            _ if is_current => self.write(HELD, task),
+            Some(_) => self.write(HELD, ""),
+            None => Ok(()),
         }
-        self.write(HELD, if is_current { task } else { "" })
     }
 
     /// Returns the record of a move. An invalid file still means that the cluster is shared.

@@ -82,7 +82,7 @@ impl Bucket {
             origin: None,
             cluster: disk.cluster.to_string(),
             writer: Some(writer.to_owned()),
-            now: Timestamp::from_second(self.objects.len().try_into().unwrap()).unwrap(),
+            now: self.now(),
             salt: 0,
         }
     }
@@ -142,11 +142,33 @@ impl Bucket {
         disk
     }
 
+    /// Returns the time of the latest snapshot.
+    pub(crate) fn now(&self) -> Timestamp {
+        Timestamp::from_second(self.objects.len().try_into().unwrap()).unwrap()
+    }
+
+    /// Like [`Self::fork`], but the snapshot is dated like the record, as a restore stores it.
+    pub(crate) fn fail_restore(&mut self, writer: &str) {
+        self.fork(writer);
+        let mut timeline = self.listing.timeline().clone();
+        timeline.record.as_mut().unwrap().created = self.now();
+        self.listing = self.listing.clone().with_timelines([timeline]);
+    }
+
     pub(crate) fn compare(&self, listing: &Listing, local: &LocalHistory) -> History {
+        self.compare_after(None, listing, local)
+    }
+
+    pub(crate) fn compare_after(
+        &self,
+        hold: Option<TaskHold>,
+        listing: &Listing,
+        local: &LocalHistory,
+    ) -> History {
         let read = |it: &Object, at| {
             Ok::<_, Infallible>(fingerprint(&self.objects[&it.key.to_string()], at))
         };
-        compare(listing, Some(OWN), local, read).unwrap()
+        compare_at_start(listing, Some(OWN), local, hold, read).unwrap()
     }
 
     fn continues(&self, disk: &Disk) -> History {

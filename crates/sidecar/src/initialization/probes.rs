@@ -123,8 +123,9 @@ impl Parts {
     /// Checks whether the backups continue the history of the data, which reaches `reached` with its WAL.
     async fn compare_history(&self, reached: Revision) -> Result<OnDemand<History>, InitError> {
         let local = self.data.local_history(reached).await;
+        let hold = self.seed.task_hold().await.map_err(InitError::Data)?;
         let found = match local.map_err(InitError::Data)?.zip(self.backups.as_ref()) {
-            Some((local, backups)) => backups.continues(local).await,
+            Some((local, backups)) => backups.continues(local, hold).await,
             None => Ok(History::Unknown),
         };
         match &found {

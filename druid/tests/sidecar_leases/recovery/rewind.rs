@@ -221,9 +221,12 @@ fn member_restarts_after_a_restore_that_failed_with_its_snapshot_stored() {
     it.execute(&order, "done");
     kill_all(&mut it.pods.members[0]);
     fs::remove_dir_all(&volume).unwrap();
-    fs::rename(held, volume).unwrap();
+    fs::rename(held, &volume).unwrap();
 
     assert_eq!(it.execute(&hold, "holds")["lineage"]["is"], "unknown");
+    it.restart_with(&Value::Null);
+    it.member().await_ready();
+    assert!(volume.join("released").exists() && !volume.join("held").exists());
     it.restart_with(&Value::Null);
     it.member().await_ready();
     assert_eq!(put(it.member(), "c", "3"), last + 1);

@@ -13,8 +13,8 @@ use super::super::{
     Action, Cluster, Data, Decision, LeaseInstruction, OnDemand, Probe, StartInputs, Store, decide,
     tests,
 };
-use crate::continuity::LocalHistory;
 use crate::continuity::tests::{Bucket, Disk, OWN, SECOND, fingerprint};
+use crate::continuity::{LocalHistory, TaskHold};
 use crate::lease::RunHistory;
 use crate::set_back::PeerData;
 
@@ -39,6 +39,10 @@ enum Without {
     PanicMarker,
     /// A member whose store is unreachable ignores the snapshot Leases.
     SnapshotLeases,
+    /// A member forgets the hold of a failed task when it starts.
+    EndedHold,
+    /// An ended hold also explains later snapshots.
+    HoldExpiry,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +55,17 @@ enum Scenario {
     LegacyWriter,
     /// One of three members is set back while the others run, or all are set back together.
     Three,
+    /// A restore task stops three members, and fails after it has stored its snapshot. They may be set back later.
+    FailedRestore,
+}
+
+impl Scenario {
+    fn members(self) -> usize {
+        match self {
+            Self::Single | Self::SecondWriter | Self::LegacyWriter => 1,
+            Self::Three | Self::FailedRestore => 3,
+        }
+    }
 }
 
 const FOREIGN_WRITE: u8 = b'x';
@@ -62,6 +77,7 @@ struct Member {
     /// Whether the current leader knows of entries that the volume has lost.
     forgot: bool,
     panicked: bool,
+    hold: Option<TaskHold>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -140,14 +156,15 @@ impl State {
             runs: true,
             forgot: false,
             panicked: false,
+            hold: None,
         };
         let life = Life {
-            members: vec![member; if scenario == Scenario::Three { 3 } else { 1 }],
+            members: vec![member; scenario.members()],
             snapshot: None,
             was_set_back: false,
             second: None,
             seen,
-            writes_left: if scenario == Scenario::SecondWriter {
+            writes_left: if matches!(scenario, Scenario::SecondWriter | Scenario::FailedRestore) {
                 1
             } else {
                 2
@@ -155,12 +172,24 @@ impl State {
             may_lose_volume: matches!(scenario, Scenario::Single | Scenario::SecondWriter),
             kept: None,
         };
-        Self {
+        let mut state = Self {
             life,
             bucket,
             scenario,
             without,
+        };
+        if scenario == Scenario::FailedRestore {
+            state.fail_restore();
         }
+        state
+    }
+
+    fn fail_restore(&mut self) {
+        for member in &mut self.life.members {
+            member.runs = false;
+            member.hold = Some(TaskHold::Current);
+        }
+        Rc::make_mut(&mut self.bucket).fail_restore(OWN);
     }
 
     /// Returns the leader's data if a quorum runs.
@@ -181,7 +210,12 @@ impl State {
         }
     }
 
-    fn compare(&self, listing: &Listing, mut local: LocalHistory) -> History {
+    fn compare(
+        &self,
+        listing: &Listing,
+        mut local: LocalHistory,
+        hold: Option<TaskHold>,
+    ) -> History {
         if self.without == Without::Wal {
             local.reached = local.database;
         }
@@ -189,7 +223,7 @@ impl State {
             local.pending = None;
         }
         if self.without != Without::Chain {
-            return self.bucket.compare(listing, &local);
+            return self.bucket.compare_after(hold, listing, &local);
         }
         let first = object_covering(listing, local.database);
         let stored = first
@@ -259,7 +293,8 @@ impl State {
                 Err(Probe::Peers(newest)) => inputs.peers = Some(self.peers(at, down, newest)),
                 Err(Probe::History(_)) => {
                     let listing = self.bucket.listing.on(own.unwrap());
-                    inputs.backup_history = OnDemand::Found(self.compare(&listing, local.unwrap()));
+                    inputs.backup_history =
+                        OnDemand::Found(self.compare(&listing, local.unwrap(), member.hold));
                 }
                 Err(probe) => panic!("{probe:?}"),
             }
@@ -302,6 +337,10 @@ impl State {
             return Err("a member that quorum needs is removed");
         }
         let member = &mut self.life.members[at];
+        if member.hold == Some(TaskHold::Current) && self.without != Without::HoldExpiry {
+            let ended = TaskHold::Ended(self.bucket.now());
+            member.hold = (self.without != Without::EndedHold).then_some(ended);
+        }
         member.forgot &= action == Action::Keep;
         if member.forgot && member.panicked {
             return Err("a member crash-loops");
@@ -387,7 +426,7 @@ impl State {
             }
         };
         let (is_three, is_legacy) = (
-            self.scenario == Scenario::Three,
+            self.scenario.members() == 3,
             self.scenario == Scenario::LegacyWriter,
         );
         let is_stopped = life.members.iter().all(|it| !it.runs);
@@ -463,6 +502,7 @@ fn no_history_replaces_or_hides_another() {
         Scenario::SecondWriter,
         Scenario::LegacyWriter,
         Scenario::Three,
+        Scenario::FailedRestore,
     ] {
         let states = search(scenario, Without::Nothing).unwrap();
         println!("{scenario:?}: {states} states");
@@ -473,6 +513,16 @@ fn no_history_replaces_or_hides_another() {
 fn disabling_a_guard_causes_a_violation() {
     for (without, scenario, fault) in [
         (Without::Bump, Scenario::Single, "a revision is reused"),
+        (
+            Without::EndedHold,
+            Scenario::FailedRestore,
+            "a quorum of intact members",
+        ),
+        (
+            Without::HoldExpiry,
+            Scenario::FailedRestore,
+            "backed-up writes are dropped",
+        ),
         (
             Without::SnapshotLeases,
             Scenario::Single,
