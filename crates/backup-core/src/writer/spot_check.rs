@@ -1,8 +1,8 @@
 //! Keeps the number of billed list requests independent of the size of the store.
 //!
 //! In a large store, most [audits](super::audit) list only the key prefixes at which a second writer would appear or a
-//! deletion would hurt most: the newest deltas, and in turn the full snapshots and the next timeline. A spot check decides
-//! nothing. Any surprise causes a complete audit, which also precedes every full snapshot and garbage collection.
+//! deletion would hurt most: the newest deltas, and in turn the full snapshots, the next timeline and a section of the newest
+//! chain. A spot check decides nothing. Any surprise causes a complete audit, which also precedes every full snapshot and garbage collection.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +40,21 @@ pub struct SpotCheck {
     base: Name,
     /// The last snapshot of the newest chain.
     end: Name,
-    checks_fulls: bool,
+    /// The names of the deltas in the newest chain, oldest first.
+    chain: Vec<String>,
+    /// The index of the delta with which the next section of the chain starts.
+    next_section: usize,
+    /// The name of the delta one page before the chain. A section must not reach back to it.
+    page_before_chain: Option<String>,
+    turn: Turn,
+}
+
+/// What a spot check lists in addition to the newest deltas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Turn {
+    FullSnapshots,
+    NextTimeline,
+    ChainSection,
 }
 
 impl SpotCheck {
@@ -57,6 +71,8 @@ impl SpotCheck {
             .in_layout(listing.timeline().layout())
             .to_string();
         let names = listing.all_snapshots().map(|it| &it.key.name);
+        let newest_first = listing.snapshots().iter().rev().skip(deltas.len());
+        let mut older_deltas = newest_first.filter(|it| it.key.name.kind() != Kind::Full);
         Some(Self {
             directory: key.strip_suffix(&base.to_string())?.to_owned(),
             next_timeline: format!("{}{DIRECTORY}/{}", prefix.to_list(), last.id.next(0)),
@@ -66,7 +82,12 @@ impl SpotCheck {
                 .collect(),
             base: base.clone(),
             end: deltas.last().map_or(base, |it| &it.key.name).clone(),
-            checks_fulls: true,
+            chain: deltas.iter().map(|it| it.key.name.to_string()).collect(),
+            next_section: 0,
+            page_before_chain: older_deltas
+                .nth(OBJECTS_PER_PAGE)
+                .map(|it| it.key.name.to_string()),
+            turn: Turn::FullSnapshots,
         })
     }
 
@@ -80,12 +101,45 @@ impl SpotCheck {
         let [from, to] =
             [first, revision.next()].map(|it| format!("{}Incr-{:08}", self.directory, it.get()));
         let shared = from.chars().zip(to.chars()).take_while(|(a, b)| a == b);
-        let other = if self.checks_fulls {
-            format!("{}Full-", self.directory)
-        } else {
-            self.next_timeline.clone()
+        let other = match (self.turn, self.section()) {
+            (Turn::ChainSection, Some(section)) => format!("{}{section}", self.directory),
+            (Turn::FullSnapshots, _) => format!("{}Full-", self.directory),
+            (Turn::NextTimeline, _) | (Turn::ChainSection, None) => self.next_timeline.clone(),
         };
         [shared.map(|it| it.0).collect(), other]
+    }
+
+    /// Returns the shortest start of a name that selects the next deltas of the chain, and about one page in total.
+    fn section(&self) -> Option<&str> {
+        let first = self.chain.get(self.next_section)?;
+        let fits_page = |section: &&str| {
+            let selected = self.chain.iter().filter(|name| name.starts_with(section));
+            let reaches_far_back = self
+                .page_before_chain
+                .as_ref()
+                .is_some_and(|name| name.starts_with(section));
+            selected.count() <= OBJECTS_PER_PAGE && !reaches_far_back
+        };
+
+        let lengths = "Incr-".len()..=first.len();
+        lengths
+            .filter_map(|length| first.get(..length))
+            .find(fits_page)
+    }
+
+    /// Returns the index after the current section, or `None` if one of its deltas is not among the `listed` ones.
+    fn confirm_section(&self, listed: &BTreeSet<Name>) -> Option<usize> {
+        let Some(section) = self.section() else {
+            return Some(0);
+        };
+
+        let listed: BTreeSet<String> = listed.iter().map(Name::to_string).collect();
+        let remaining = self.chain.iter().skip(self.next_section);
+        let expected: Vec<&String> = remaining
+            .take_while(|name| name.starts_with(section))
+            .collect();
+        let is_complete = expected.iter().all(|name| listed.contains(*name));
+        is_complete.then_some((self.next_section + expected.len()) % self.chain.len())
     }
 
     /// Returns the next spot check, or `None` if the `keys` below the prefixes require a complete audit.
@@ -98,20 +152,31 @@ impl SpotCheck {
             .filter_map(|it| Name::parse(it).ok())
             .partition(|it| it.kind() == Kind::Full);
         if keys.iter().any(|it| it.starts_with(&self.next_timeline))
-            || self.checks_fulls && !(fulls.contains(&self.base) && fulls.is_subset(&self.fulls))
+            || self.turn == Turn::FullSnapshots
+                && !(fulls.contains(&self.base) && fulls.is_subset(&self.fulls))
             || self.end != self.base && !deltas.contains(&self.end)
         {
             return None;
         }
+        if self.turn == Turn::ChainSection {
+            self.next_section = self.confirm_section(&deltas)?;
+        }
+
         let checked = self.end.last();
         for delta in deltas.into_iter().filter(|it| it.last() > checked) {
             let start = self.end.last().next();
             if !audit.is_expected(&delta) || delta.kind() != (Kind::Delta { start }) {
                 return None;
             }
+            self.chain.push(delta.to_string());
             self.end = delta;
         }
-        self.checks_fulls = !self.checks_fulls;
+
+        self.turn = match self.turn {
+            Turn::FullSnapshots => Turn::NextTimeline,
+            Turn::NextTimeline => Turn::ChainSection,
+            Turn::ChainSection => Turn::FullSnapshots,
+        };
         Some(self)
     }
 }
@@ -166,6 +231,37 @@ mod tests {
                     "{foreign}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_delta_that_is_deleted_from_the_middle_of_the_chain_is_noticed_within_a_few_checks() {
+        // Thirty days of older deltas, and a chain of one hour.
+        const BASE: i64 = 129_600 * 7;
+        let prefix = Prefix::parse("p").unwrap();
+        let mut store: Vec<String> = (1..129_780)
+            .map(|it| delta(it * 7 + 1, it * 7 + 7))
+            .collect();
+        store.push(format!("p/v2/Full-00000000-{BASE:08}-1700000000"));
+        let listing = Listing::read(&prefix, store.iter().map(|it| (it.as_str(), Some(1))));
+        let revision = listing.newest().unwrap().to;
+        let first = SpotCheck::after(&listing, &prefix).unwrap();
+
+        for deleted in [None, Some(0), Some(60), Some(110)] {
+            let deleted = deleted.map(|it| delta(BASE + it * 7 + 1, BASE + it * 7 + 7));
+            let run = |check: SpotCheck, _| {
+                let prefixes = check.prefixes(revision);
+                let is_listed = |key: &&String| {
+                    prefixes.iter().any(|it| key.starts_with(it)) && Some(*key) != deleted.as_ref()
+                };
+                let keys: Vec<String> = store.iter().filter(is_listed).cloned().collect();
+                assert!(keys.len() <= 2 * OBJECTS_PER_PAGE, "{prefixes:?}");
+                check.confirm(&keys, &Audit::default())
+            };
+
+            let is_confirmed = (0..9).try_fold(first.clone(), run).is_some();
+
+            assert_eq!(is_confirmed, deleted.is_none(), "{deleted:?}");
         }
     }
 
