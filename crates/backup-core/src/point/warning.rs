@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::read_so_far::ReadSoFar;
 use crate::agreement::{first, last};
 use crate::clock_skew::NAME_PRECISION;
-use crate::listing::{Listing, Object};
+use crate::listing::{LEADER_CHANGE_TOLERANCE, Listing, Object};
 use crate::names::{Key, Kind};
 
 /// Why a restore to a time may have returned the data of another time.
@@ -67,7 +67,7 @@ impl TimeWarning {
         let mut later = all().filter(is_delta).filter(|it| first(it) > found.next());
         let suspect = (after.into_iter().chain([before]))
             .find(|it| listing.skewed_upload_time(&it.key.name).is_some())
-            .or(steps_back.then_some(before))
+            .or((steps_back || has_later_twin(listing, before, target)).then_some(before))
             .or_else(|| later.find(|it| precedes(it, target)));
         if let Some(suspect) = suspect {
             let object = Box::new(suspect.key.clone());
@@ -98,5 +98,48 @@ impl TimeWarning {
             .map(|it| listing.date(it))
             .min()?;
         (end < target).then_some(Self::Lag { end, target })
+    }
+}
+
+/// Returns whether another writer stored the end of a delta much later, and after the target. One of the two clocks was then
+/// wrong. At the start of a history, no earlier snapshot shows which.
+fn has_later_twin(listing: &Listing, snapshot: &Object, target: Timestamp) -> bool {
+    let is_delta = |object: &Object| object.key.name.kind() != Kind::Full;
+    let is_later_twin = |twin: &Object| {
+        let date = listing.date(twin);
+        is_delta(twin)
+            && last(twin) == last(snapshot)
+            && date > target
+            && date.duration_since(listing.date(snapshot)) > LEADER_CHANGE_TOLERANCE
+    };
+    is_delta(snapshot) && listing.snapshots().iter().any(is_later_twin)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::names::Prefix;
+
+    #[test]
+    fn two_deltas_that_disagree_about_the_date_of_a_revision_cause_a_warning() {
+        for (first_date, is_suspect) in [(1000, true), (8990, false)] {
+            let keys = [
+                format!("v2/Incr-00000007-00000007-{first_date}"),
+                "v2/Incr-00000007-00000007-9000".to_owned(),
+                "v2/Full-00000000-00000007-9001".to_owned(),
+                "v2/Incr-00000008-00000009-9002".to_owned(),
+            ];
+            let listed = keys.iter().map(|key| (key.as_str(), Some(1)));
+            let listing = Listing::read(&Prefix::default(), listed);
+            let target = Timestamp::from_second(8995).unwrap();
+            let found = Revision::new(7).unwrap();
+
+            let warning = TimeWarning::find(&listing, &ReadSoFar::default(), target, found);
+
+            assert_eq!(
+                matches!(warning, Some(TimeWarning::Clock { .. })),
+                is_suspect
+            );
+        }
     }
 }
