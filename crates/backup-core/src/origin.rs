@@ -48,6 +48,12 @@ pub struct Origin {
 }
 
 impl Origin {
+    /// Returns whether another restore of the same backup would record the same origin. That applies to a restore of several
+    /// members without `--raft-index`, because their databases must be equal.
+    pub fn is_repeatable(self) -> bool {
+        self.restored_at.is_none() && self.raft_index.is_none()
+    }
+
     /// An older snapshotter omits the raft index when it copies an origin into a timeline record.
     pub(super) fn is_recorded_as(self, recorded: Self) -> bool {
         let raft_index = recorded.raft_index.or(self.raft_index);

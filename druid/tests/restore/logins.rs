@@ -125,7 +125,9 @@ async fn separately_restored_members_share_a_higher_raft_index() {
     // A member that is restored without the flag warns, and cannot join the others.
     cluster.nodes.iter_mut().for_each(Node::kill);
     let output = restore(backup.path(), &cluster, &cluster.nodes[0], &[]);
-    assert!(stderr(&output).contains("--raft-index"), "{output:?}");
+    for warning in ["simple token can hang", "from an earlier one"] {
+        assert!(stderr(&output).contains(warning), "{output:?}");
+    }
     assert_eq!(json(&output)["raft_index"], 3, "etcdutl's index");
     let cluster_id = |node: &Node| {
         DataDir::new(&node.data)

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use druid_backup_core::origin::Origin;
 use druid_backup_core::timeline::{REVISION_BUMP, TimelineId};
 use druid_common::units;
 use druid_store::input::Input;
@@ -56,7 +57,7 @@ pub(super) struct Report {
 /// Deltas that add less than this, or less than a tenth of the full snapshot, cause no warning.
 const LARGE_HISTORY_BYTES: u64 = 8 << 20;
 
-fn warnings(replayed: &Replayed) -> Vec<String> {
+fn warnings(args: &Args, replayed: &Replayed) -> Vec<String> {
     let mut warnings = Vec::from_iter(replayed.time_warning.as_ref().map(ToString::to_string));
     let (report, base) = (&replayed.report, replayed.base.bytes_in_use);
     let added = replayed.bytes.saturating_sub(base);
@@ -72,6 +73,14 @@ fn warnings(replayed: &Replayed) -> Vec<String> {
         warnings.push(format!(
             "the snapshots do not record the TTL of {}, so --lease-ttl applies (default: one hour)",
             units::counted(report.leases_guessed, "lease")
+        ));
+    }
+    if replayed.origin.is_some_and(Origin::is_repeatable) {
+        warnings.push(format!(
+            "backups cannot tell this restore from an earlier one of the same snapshot with the token {:?}, and would then \
+             not keep the abandoned writes; use a new --initial-cluster-token, or restore every member with the same \
+             --raft-index, such as the output of `date +%s000000`",
+            args.initial_cluster_token
         ));
     }
     warnings
@@ -118,8 +127,8 @@ impl Report {
             wal_moved_aside,
             lost: replayed.lost.as_ref().map(ToString::to_string),
             alarms: report.alarms.iter().map(|it| format!("{it:?}")).collect(),
-            warnings: [warnings(replayed), restored.announced.clone()].concat(),
-            unlogged_warnings: warnings(replayed),
+            warnings: [warnings(args, replayed), restored.announced.clone()].concat(),
+            unlogged_warnings: warnings(args, replayed),
         }
     }
 
