@@ -186,6 +186,8 @@ pub enum CopyReport {
     Failed(String),
     /// The content of the secondary store does not allow the copy.
     Refused(String),
+    /// The copy succeeded, but garbage collection in the secondary store failed.
+    CollectionFailed(String),
 }
 
 impl CopyReport {

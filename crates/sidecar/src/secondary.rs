@@ -10,6 +10,7 @@ use druid_backup_core::listing::Listing;
 use druid_backup_core::names::Key;
 use druid_common::clock;
 use druid_sidecar_core::maintenance::CopyReport;
+use druid_store::StoreError;
 use druid_store::location::{Location, OpenError};
 use druid_util::lines::excerpt;
 use tokio::sync::watch;
@@ -80,9 +81,11 @@ impl Secondary {
         let copied = self.copy_missing().await;
         // After an error, the store may hold another cluster's backups, which garbage collection must not delete. Stale
         // snapshots are earlier copies, and collecting them unblocks the copy.
-        if matches!(copied, Ok(_) | Err(copy::CopyError::Stale(_))) {
-            self.collect().await;
-        }
+        let collected = match copied {
+            Ok(_) | Err(copy::CopyError::Stale(_)) => self.collect().await,
+            Err(_) => Ok(()),
+        };
+
         let store = &self.to.address;
         match copied.inspect_err(
             |error| tracing::error!(%error, store, "copying to the secondary store failed"),
@@ -106,19 +109,29 @@ impl Secondary {
                 }
                 let objects = report.copied.len();
                 tracing::info!(objects, store, "copied to the secondary store");
-                report.failed.first().map_or(CopyReport::Copied, |it| {
-                    CopyReport::Failed(cause(&it.message))
-                })
+                match (report.failed.first(), collected) {
+                    (Some(failed), _) => CopyReport::Failed(cause(&failed.message)),
+                    (None, Err(error)) => CopyReport::CollectionFailed(cause(&error)),
+                    (None, Ok(())) => CopyReport::Copied,
+                }
             }
         }
     }
 
-    async fn collect(&mut self) {
-        if let Some(collector) = &mut self.collector
-            && let Err(error) = collector.run(&self.to, clock::now()).await
-        {
-            tracing::warn!(%error, "garbage collection in the secondary store failed");
-        }
+    async fn collect(&mut self) -> Result<(), StoreError> {
+        let Some(collector) = &mut self.collector else {
+            return Ok(());
+        };
+
+        let error = match collector.run(&self.to, clock::now()).await {
+            Ok(round) => round.error,
+            Err(error) => Some(error),
+        };
+        let Some(error) = error else {
+            return Ok(());
+        };
+        tracing::warn!(%error, "garbage collection in the secondary store failed");
+        Err(error)
     }
 
     /// A corrupt snapshot is no failure once a full snapshot supersedes it, because no retry can copy it.
@@ -178,13 +191,16 @@ mod tests {
     use std::fs;
     use std::future::ready;
     use std::num::NonZeroUsize;
+    use std::ops::Range;
     use std::path::Path;
     use std::sync::Arc;
 
+    use bytes::Bytes;
     use druid_backup_core::leftovers::Parts;
     use druid_backup_core::names::Prefix;
     use druid_backup_core::retention::{FullSnapshotPolicy, Policy};
     use druid_store::local::Local;
+    use druid_store::{Body, ErrorKind, Listed, Store, StoreFuture};
     use jiff::SignedDuration;
 
     use super::*;
@@ -303,6 +319,75 @@ mod tests {
         }
     }
 
+    /// A directory in which nothing can be deleted.
+    #[derive(Debug)]
+    struct AppendOnly(Local);
+
+    impl Store for AppendOnly {
+        fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
+            self.0.list(prefix)
+        }
+
+        fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
+            self.0.head(key)
+        }
+
+        fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
+            self.0.get(key, range)
+        }
+
+        fn put<'a>(&'a self, key: &'a str, body: Body) -> StoreFuture<'a, u64> {
+            self.0.put(key, body)
+        }
+
+        fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
+            Box::pin(ready(Err(StoreError {
+                verb: "delete",
+                object: key.to_owned(),
+                kind: ErrorKind::Denied("403".to_owned()),
+            })))
+        }
+    }
+
+    fn keeping_one_snapshot() -> Collector {
+        let policy = Policy {
+            fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
+            deltas: SignedDuration::ZERO,
+            window: SignedDuration::ZERO,
+        };
+        Collector::new(policy, Parts::Copied)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn failed_garbage_collection_is_reported() {
+        const FULL: &[u8] = include_bytes!(
+            "../../../druid/tests/data/store/v2/Full-00000000-00000101-1795355041.gz"
+        );
+        let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        fs::create_dir(from.path().join("v2")).unwrap();
+        for created in [1_700_000_000, 1_700_000_100] {
+            let name = format!("v2/Full-00000000-00000101-{created}.gz");
+            fs::write(from.path().join(name), FULL).unwrap();
+        }
+        let mut secondary = Secondary {
+            from: at(from.path()),
+            to: Location {
+                store: Arc::new(AppendOnly(Local::new(to.path().to_owned()))),
+                ..at(to.path())
+            },
+            period: Duration::ZERO,
+            unreadable: Vec::new(),
+            collector: Some(keeping_one_snapshot()),
+        };
+
+        let report = secondary.copy(ready).await;
+
+        assert!(
+            matches!(&report, CopyReport::CollectionFailed(why) if why.contains("access denied")),
+            "{report:?}"
+        );
+    }
+
     #[tokio::test(flavor = "multi_thread")]
     async fn backups_of_another_cluster_are_not_collected() {
         let source = Path::new(concat!(
@@ -320,14 +405,7 @@ mod tests {
             to: at(destination.path()),
             period: Duration::ZERO,
             unreadable: Vec::new(),
-            collector: Some(Collector::new(
-                Policy {
-                    fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
-                    deltas: SignedDuration::ZERO,
-                    window: SignedDuration::ZERO,
-                },
-                Parts::Copied,
-            )),
+            collector: Some(keeping_one_snapshot()),
         };
         assert!(matches!(
             secondary.copy(ready).await,

@@ -191,6 +191,14 @@ fn secondary(reports: &Reports) -> Option<Vec<Finding>> {
                 why,
                 "Check the bucket and the Secret of spec.backup.secondaryStore, and the primary store with druid verify",
             ),
+            CopyReport::CollectionFailed(why) => {
+                let why = excerpt(why, CopyReport::MAX_CHARS);
+                let message = format!(
+                    "The copy succeeded, but garbage collection in the secondary store failed: {why}. The store grows \
+                     until druid can delete expired snapshots"
+                );
+                Finding::new(kind, Truth::False, "GarbageCollectionFailed", message)
+            }
             CopyReport::Refused(why) => failed(
                 "CopyRefused",
                 why,

@@ -308,7 +308,9 @@ fn secondary_store_condition_follows_the_latest_report_until_the_store_is_remove
     let mut status = EtcdStatus::default();
     let refused = || CopyReport::patch(Some(&CopyReport::Refused("in use".to_owned())));
     let copied = CopyReport::patch(Some(&CopyReport::Copied));
+    let uncollected = CopyReport::patch(Some(&CopyReport::CollectionFailed("denied".to_owned())));
     for (patches, has_store, expected) in [
+        (vec![uncollected], true, Some("GarbageCollectionFailed")),
         (vec![refused()], true, Some("CopyRefused")),
         (vec![], true, Some("CopyRefused")),
         (vec![refused(), copied], true, Some("Copied")),
