@@ -87,8 +87,6 @@ pub struct Listing {
     foreign: Vec<NameError>,
     copied: Option<copied::Number>,
     skew: ClockSkew,
-    /// For each timeline whose end is unknown, a snapshot of its newest chain with unreadable tags.
-    unreadable_tags: BTreeMap<TimelineId, Key>,
 }
 
 impl Listing {
@@ -197,31 +195,6 @@ impl Listing {
         });
         self.foreign.extend(excluded);
         self.partitioned()
-    }
-
-    /// Removes the snapshots that may be excluded, but whose tags are unreadable. In the newest chain of a timeline, either
-    /// guess could restore the wrong data. An abandoned timeline then has no chain, but does not block the others.
-    ///
-    /// # Errors
-    /// Returns the reason for such a snapshot in an active timeline.
-    pub fn excluding_unreadable_tags<E: Clone>(
-        mut self,
-        reasons: &BTreeMap<String, E>,
-    ) -> Result<Self, E> {
-        for timeline in self.timelines.populated().filter(|_| !reasons.is_empty()) {
-            let selected = self.on(timeline.id);
-            let (base, deltas) = selected.tail();
-            for snapshot in base.into_iter().chain(deltas) {
-                if let Some(reason) = reasons.get(&snapshot.key.to_string()) {
-                    if self.timelines.active().contains(&timeline) {
-                        return Err(reason.clone());
-                    }
-                    self.unreadable_tags
-                        .insert(timeline.id, snapshot.key.clone());
-                }
-            }
-        }
-        Ok(self.excluding(reasons.keys().map(String::as_str)))
     }
 
     /// Returns the snapshots that [`Self::excluding`] has removed.
@@ -360,7 +333,6 @@ impl Listing {
             foreign: self.foreign.clone(),
             copied: self.copied,
             skew: self.skew.clone(),
-            unreadable_tags: self.unreadable_tags.clone(),
         }
     }
 
@@ -415,9 +387,6 @@ impl Listing {
     /// Builds the chain for a base whose content reaches `holds`, which may exceed the revision in its name. Newer full
     /// snapshots are ignored: the chain ends where its deltas end.
     pub fn chain(&self, base: &Object, holds: Revision) -> Result<Chain, Refusal> {
-        if let Some(key) = self.unreadable_tags.get(&self.timeline().id) {
-            return Err(Refusal::UnreadableTags(Box::new(key.clone())));
-        }
         if let Some(defect) = base.defect() {
             let object = Box::new(base.key.clone());
             return Err(Refusal::Base { object, defect });
@@ -593,10 +562,6 @@ pub enum Refusal {
         named: Revision,
         holds: Revision,
     },
-    #[error(
-        "{0} may be excluded from restores, but its tags are unreadable; grant the permission to read tags"
-    )]
-    UnreadableTags(Box<Key>),
     /// A delta is unreadable, and no other delta covers its revisions.
     #[error("{object}: {defect}; everything up to revision {} can be restored", reach.to)]
     Delta {

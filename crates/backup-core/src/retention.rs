@@ -26,6 +26,9 @@
 //! is *abandoned*: it holds the only copy of some writes. It is kept complete for [`ABANDONED_RETENTION`], or for the
 //! restore window or the delta retention period if one is longer. The timeline of another Etcd is never deleted.
 //!
+//! The snapshot of a failed restore is deleted sooner, because etcd-backup-restore would prefer it for its high revision.
+//! It expires after [`FAILED_RESTORE_GRACE`], and only once the caller has verified the whole chain that replaces it.
+//!
 //! Upload parts are handled by [`super::leftovers`].
 
 use std::collections::BTreeSet;
@@ -43,6 +46,10 @@ const RETAINED_WEEKS: i64 = 5;
 
 /// As long as the `Exponential` policy keeps any snapshot.
 pub const ABANDONED_RETENTION: SignedDuration = SignedDuration::from_hours(RETAINED_WEEKS * 7 * 24);
+
+/// A restore also looks failed if the old cluster still writes before the restored one has started. This is the time for
+/// the restored cluster to start and to claim its timeline.
+pub const FAILED_RESTORE_GRACE: SignedDuration = SignedDuration::from_mins(15);
 
 /// The retention policy for full and delta snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,8 +122,9 @@ pub fn decide(listing: &Listing, policy: &Policy, now: Clocks) -> Vec<Deletion> 
     let is_inherited = |it: &&Object| inherited.contains(&timelines.owner(&it.key));
     let (own, others): (Vec<&Object>, Vec<&Object>) =
         listing.all_snapshots().partition(is_inherited);
+    let earlier_clock = now.host.min(now.store);
     let expired = timelines.populated().filter(|it| {
-        is_redundant(listing, it) || has_expired(listing, it, policy, now.host.min(now.store))
+        is_redundant(listing, it, earlier_clock) || has_expired(listing, it, policy, earlier_clock)
     });
     let expired: Vec<TimelineId> = expired.map(|it| it.id).collect();
     let abandoned = others
@@ -177,11 +185,24 @@ pub fn successor<'a>(listing: &'a Listing, deleted: &[Key]) -> Option<&'a Object
 }
 
 /// Returns whether a timeline only repeats a state of its parent, because its restore failed and the selected timeline
-/// continued. etcd-backup-restore would prefer its snapshot for the higher revision.
-pub fn is_redundant(listing: &Listing, timeline: &Timeline) -> bool {
-    timeline.id != listing.timeline().id
+/// continued.
+fn is_redundant(listing: &Listing, timeline: &Timeline, now: Timestamp) -> bool {
+    let is_past_grace = timeline
+        .extent
+        .as_ref()
+        .is_some_and(|extent| now.duration_since(extent.written) > FAILED_RESTORE_GRACE);
+
+    is_past_grace
+        && timeline.id != listing.timeline().id
         && timeline.fork_revision().is_some()
         && listing.timelines().is_failed_restore(timeline)
+}
+
+/// Returns whether a snapshot belongs to a failed restore. The caller deletes it only if the newest chain is intact.
+pub fn is_of_failed_restore(listing: &Listing, snapshot: &Key) -> bool {
+    let timelines = listing.timelines();
+    let owner = timelines.get(timelines.owner(snapshot));
+    owner.is_some_and(|timeline| timelines.is_failed_restore(timeline))
 }
 
 /// Returns the timelines whose records are no longer needed, because only newer timelines have snapshots.
@@ -317,6 +338,38 @@ pub fn deletable_despite_exclusions(
     expired
         .map(|it| it.key)
         .chain(superseded.cloned())
+        .collect()
+}
+
+/// Returns the snapshots to keep in case all those with unreadable tags are excluded.
+///
+/// A restore uses such snapshots, so they expire as usual and displace others. A user who grants the missing permission may
+/// then find them excluded. Therefore, `known_usable` also keeps what the policy would keep without them. That ends after
+/// [`ABANDONED_RETENTION`], because a scanner may tag every new snapshot.
+pub fn kept_in_case_of_exclusions(
+    known_usable: &Listing,
+    policy: &Policy,
+    now: Clocks,
+) -> BTreeSet<Key> {
+    // Without a full snapshot, the deltas would restore nothing.
+    if !known_usable.bases().any(Object::readable) {
+        return BTreeSet::new();
+    }
+
+    let deletions = decide(known_usable, policy, now);
+    let expired: BTreeSet<&Key> = deletions.iter().map(|deletion| &deletion.key).collect();
+    let is_recent = |snapshot: &Object| {
+        let age = now
+            .host
+            .min(now.store)
+            .duration_since(known_usable.date(snapshot));
+        age <= ABANDONED_RETENTION
+    };
+
+    known_usable
+        .all_snapshots()
+        .filter(|snapshot| is_recent(snapshot) && !expired.contains(&snapshot.key))
+        .map(|snapshot| snapshot.key.clone())
         .collect()
 }
 

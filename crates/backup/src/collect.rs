@@ -10,6 +10,7 @@ use druid_backup_core::names::{Key, Kind};
 use druid_backup_core::retention::{self, Clocks, Policy};
 use druid_store::encrypted::{check_header, lacks_key};
 use druid_store::location::Location;
+use druid_store::watchdog::Watchdog;
 use druid_store::{ErrorKind, Listed, Store, StoreError};
 use jiff::Timestamp;
 use tokio::time::Instant;
@@ -47,7 +48,7 @@ const MAX_ERRORS: u64 = 5;
 pub struct Collector {
     policy: Policy,
     parts: Parts,
-    /// Whether each full snapshot that was read is intact. One whose size changes is read again.
+    /// Whether each snapshot that was read is intact. One whose size changes is read again.
     verified: BTreeMap<Object, bool>,
     /// The store's time of its latest upload, and when that upload was first listed.
     store_time: Option<(Timestamp, Instant)>,
@@ -65,14 +66,33 @@ impl Collector {
         }
     }
 
-    /// Runs once, for the current timeline. Nothing is deleted if the listing or [`Store::is_excluded`] fails.
+    /// Runs once, for the current timeline. Nothing is deleted if the listing fails.
     pub async fn run(&mut self, location: &Location, now: Timestamp) -> Result<Round, StoreError> {
         let (listing, listed) = location.complete_listing().await?;
         self.run_listed(location, &listing, listed, now).await
     }
 
-    /// Runs on a listing that includes the excluded snapshots, whose parts would otherwise look orphaned.
+    /// Runs on a listing that includes the excluded snapshots, whose parts would otherwise look orphaned. A run that stalls
+    /// fails, because no other run can start before it ends.
     pub(super) async fn run_listed(
+        &mut self,
+        location: &Location,
+        listing: &Listing,
+        listed: Vec<Listed>,
+        now: Timestamp,
+    ) -> Result<Round, StoreError> {
+        let watchdog = Watchdog::for_job();
+        let location = location.watched_by(&watchdog);
+        let round = self.collect(&location, listing, listed, now);
+
+        watchdog.run(round).await.map_err(|kind| StoreError {
+            verb: "collect garbage in",
+            object: location.address.clone(),
+            kind,
+        })?
+    }
+
+    async fn collect(
         &mut self,
         location: &Location,
         listing: &Listing,
@@ -80,11 +100,8 @@ impl Collector {
         now: Timestamp,
     ) -> Result<Round, StoreError> {
         let (Location { store, prefix, .. }, clocks) = (location, self.clocks(listing, now));
-        let fulls: BTreeSet<&Object> = listing
-            .all_snapshots()
-            .filter(|it| it.key.name.kind() == Kind::Full)
-            .collect();
-        self.verified.retain(|it, _| fulls.contains(it));
+        let snapshots: BTreeSet<&Object> = listing.all_snapshots().collect();
+        self.verified.retain(|it, _| snapshots.contains(it));
         listed.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         let is_locked =
             |it: &Key| find(&listed, &it.to_string()).is_some_and(|it| self.is_locked(it, now));
@@ -92,20 +109,9 @@ impl Collector {
         let (skipped, mut expired): (Vec<Key>, Vec<Key>) =
             expired.map(|it| it.key).partition(is_locked);
         if !expired.is_empty() {
-            let (mut excluded, denied) = location.exclusions(&listed).await?;
-            excluded.extend(denied.into_keys());
-            let mut usable = listing.without(|key| excluded.contains(&key.to_string()));
-            expired = deletable_with_keys(store.as_ref(), listing, expired).await?;
-            while !expired.is_empty() {
-                let deletable =
-                    retention::deletable_despite_exclusions(listing, &usable, &self.policy, clocks);
-                expired.retain(|it| deletable.contains(it));
-                match retention::successor(&usable, &expired).filter(|_| !expired.is_empty()) {
-                    Some(full) if self.is_intact(location, full).await? => break,
-                    Some(full) => usable = usable.without(|key| *key == full.key),
-                    None => expired.clear(),
-                }
-            }
+            expired = self
+                .deletable(location, listing, &listed, expired, clocks)
+                .await?;
         }
         let mut absent = None;
         let uploaded = |it: &Key| find(&listed, &it.to_string())?.uploaded;
@@ -139,6 +145,63 @@ impl Collector {
         Ok(round)
     }
 
+    /// Returns the `expired` snapshots that no restore needs, given which of the others are excluded or corrupt.
+    async fn deletable(
+        &mut self,
+        location: &Location,
+        listing: &Listing,
+        listed: &[Listed],
+        expired: Vec<Key>,
+        clocks: Clocks,
+    ) -> Result<Vec<Key>, StoreError> {
+        let exclusions = location.exclusions(listed).await?;
+        let mut usable = listing.without(|key| exclusions.excluded.contains(&key.to_string()));
+        let mut expired = deletable_with_keys(location.store.as_ref(), listing, expired).await?;
+
+        if !exclusions.unknown.is_empty() {
+            let known_usable = usable.without(|key| exclusions.unknown.contains(&key.to_string()));
+            let kept = retention::kept_in_case_of_exclusions(&known_usable, &self.policy, clocks);
+            expired.retain(|key| !kept.contains(key));
+        }
+
+        let is_of_failed_restore = |key: &Key| retention::is_of_failed_restore(listing, key);
+        if expired.iter().any(is_of_failed_restore)
+            && !self.is_newest_chain_intact(location, &usable).await?
+        {
+            expired.retain(|key| !is_of_failed_restore(key));
+        }
+
+        while !expired.is_empty() {
+            let deletable =
+                retention::deletable_despite_exclusions(listing, &usable, &self.policy, clocks);
+            expired.retain(|it| deletable.contains(it));
+            match retention::successor(&usable, &expired).filter(|_| !expired.is_empty()) {
+                Some(full) if self.is_intact(location, full).await? => break,
+                Some(full) => usable = usable.without(|key| *key == full.key),
+                None => expired.clear(),
+            }
+        }
+        Ok(expired)
+    }
+
+    async fn is_newest_chain_intact(
+        &mut self,
+        location: &Location,
+        usable: &Listing,
+    ) -> Result<bool, StoreError> {
+        let Ok(chain) = usable.newest() else {
+            return Ok(false);
+        };
+
+        let deltas: Vec<&Object> = chain.deltas.iter().map(|delta| &delta.object).collect();
+        for snapshot in deltas.into_iter().chain([&chain.base]) {
+            if !self.is_intact(location, snapshot).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     fn clocks(&mut self, listing: &Listing, host: Timestamp) -> Clocks {
         if listing.latest_upload() != self.store_time.map(|it| it.0) {
             self.store_time = listing.latest_upload().map(|it| (it, Instant::now()));
@@ -152,17 +215,21 @@ impl Collector {
         }
     }
 
-    /// Downloads a full snapshot once, and verifies its checksum.
-    async fn is_intact(&mut self, location: &Location, full: &Object) -> Result<bool, StoreError> {
-        if let Some(known) = self.verified.get(full) {
+    /// Downloads a snapshot once, and verifies its checksum.
+    async fn is_intact(
+        &mut self,
+        location: &Location,
+        snapshot: &Object,
+    ) -> Result<bool, StoreError> {
+        if let Some(known) = self.verified.get(snapshot) {
             return Ok(*known);
         }
-        match is_whole(location.allowing_unauthenticated(), full.clone()).await {
+        match is_whole(location.allowing_unauthenticated(), snapshot.clone()).await {
             Ok(Ok(is_intact)) => {
                 if !is_intact {
-                    tracing::error!(object = %full.key, "full snapshot is corrupt; garbage collection keeps the earlier chain");
+                    tracing::error!(object = %snapshot.key, "snapshot is corrupt; garbage collection keeps the snapshots that it would replace");
                 }
-                self.verified.insert(full.clone(), is_intact);
+                self.verified.insert(snapshot.clone(), is_intact);
                 Ok(is_intact)
             }
             Ok(Err(ReadError::Store(error)))

@@ -32,17 +32,6 @@ use crate::meter::Channel;
 use driver::Driver;
 pub(crate) use once::{OnceError, full_once};
 
-/// Overall timeout for a delta upload or a listing. This is a backstop: the store already
-/// applies a timeout to each request.
-const STORE_TIMEOUT: Duration = Duration::from_mins(10);
-
-fn timeout_message(what: &str) -> String {
-    format!(
-        "{what} timed out after {} s; check the backup store",
-        STORE_TIMEOUT.as_secs()
-    )
-}
-
 #[derive(Clone, Debug)]
 pub struct SnapshotterOptions {
     pub config: Config,

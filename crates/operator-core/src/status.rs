@@ -144,7 +144,9 @@ fn conditions(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) ->
     let failure = ready
         .filter_map(|it| inputs.leases.get(&it.name))
         .find_map(|it| it.backup_failure.as_deref());
-    found.extend(backup.map(|backup| backup::backup_ready(backup, failure, timing)));
+    let standing = history::leader_standing(inputs, members);
+    let warning = standing.and_then(|it| it.tag_warning.as_deref());
+    found.extend(backup.map(|backup| backup::backup_ready(backup, failure, warning, timing)));
     found
 }
 

@@ -20,6 +20,7 @@ pub mod credentials;
 pub mod digests;
 pub mod encrypted;
 pub mod encryption;
+pub mod exclusions;
 pub mod flags;
 pub mod input;
 pub mod local;
@@ -37,6 +38,7 @@ mod site;
 mod tests;
 pub mod timeouts;
 pub mod upload;
+pub mod watchdog;
 
 use std::fmt;
 use std::ops::Range;
@@ -51,6 +53,7 @@ use thiserror::Error;
 use tokio::sync::mpsc;
 
 use crate::encryption::{KeyError, Keys};
+use crate::exclusions::ExcludeTag;
 
 /// The future that store operations return.
 pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
@@ -60,7 +63,7 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// empty store, as in etcd-backup-restore. A missing bucket is [`ErrorKind::NoContainer`].
     fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>>;
 
-    /// Returns whether a listed object is excluded from restores. See [`Listed::may_be_excluded`].
+    /// Reads the exclude tag of an object that is listed with [`ExcludeTag::NotListed`].
     fn is_excluded<'a>(&'a self, _key: &'a str) -> StoreFuture<'a, bool> {
         Box::pin(async { Ok(false) })
     }
@@ -104,8 +107,7 @@ pub struct Listed {
     pub uploaded: Option<Timestamp>,
     /// The end of the immutability period, if the store reports it.
     pub immutable_until: Option<Timestamp>,
-    /// Whether [`Store::is_excluded`] can be true. That call costs a request.
-    pub may_be_excluded: bool,
+    pub exclude_tag: ExcludeTag,
 }
 
 impl Listed {
@@ -115,7 +117,7 @@ impl Listed {
             bytes,
             uploaded,
             immutable_until: None,
-            may_be_excluded: false,
+            exclude_tag: ExcludeTag::Absent,
         }
     }
 }
@@ -171,6 +173,12 @@ pub enum ErrorKind {
     /// The credentials lack a permission. Without an error code, they may also be invalid.
     #[error("access denied ({0}); check the backup store's credentials and permissions")]
     Denied(String),
+    /// The store serves the object, but not its tags.
+    #[error("the request was refused ({why}); grant the permission {permission}")]
+    TagsUnreadable {
+        why: String,
+        permission: &'static str,
+    },
     /// The object cannot be deleted or overwritten yet.
     #[error("the object is immutable ({0}); it can be deleted when its retention period ends")]
     Immutable(String),
@@ -188,7 +196,7 @@ pub enum ErrorKind {
     /// All attempts failed, the last with a timeout.
     #[error("timed out after {seconds} s (attempts: {tries}); check the endpoint and the network")]
     TimedOut {
-        /// The timeout of each attempt.
+        /// How long the attempt has made no progress.
         seconds: u64,
         tries: u32,
     },

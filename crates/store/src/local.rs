@@ -23,6 +23,7 @@ use druid_common::files::writeback;
 use tokio::sync::mpsc;
 
 use self::walk::{require_no_broken_link, walk};
+use super::exclusions::ExcludeTag;
 use super::timeouts;
 use super::{Body, ErrorKind, Listed, Piece, Store, StoreError, StoreFuture};
 
@@ -170,7 +171,7 @@ fn listed(key: String, file: Option<&fs::Metadata>) -> Listed {
         bytes: Some(file.map_or(0, fs::Metadata::len)),
         uploaded: file.and_then(|it| it.modified().ok()?.try_into().ok()),
         immutable_until: None,
-        may_be_excluded: false,
+        exclude_tag: ExcludeTag::Absent,
     }
 }
 

@@ -1,19 +1,18 @@
 //! Opens a backup store from flags and environment variables.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use druid_backup_core::copied::Manifest;
 use druid_backup_core::listing::Listing;
-use druid_backup_core::names::{Key, Name, NameError, Prefix};
-use futures_util::future::join_all;
+use druid_backup_core::names::{Name, NameError, Prefix};
 use thiserror::Error;
 
 use super::credentials::{
     AbsAccount, CredentialError, Env, GcsAccount, OssAccount, S3Account, SwiftAccount,
 };
 use super::encrypted;
+use super::exclusions::Exclusions;
 use super::flags::{Provider, StoreFlags};
 use super::local::Local;
 use super::one_file::OneFile;
@@ -22,6 +21,7 @@ use super::parts::{Limits, SMALLEST_PART};
 use super::remote::connect;
 use super::site::{Account, Site, SiteError};
 use super::timeouts::Timeouts;
+use super::watchdog::Watchdog;
 use super::{ErrorKind, Listed, Store, StoreError};
 use crate::encryption::{KeyError, Keys};
 
@@ -98,6 +98,15 @@ impl Location {
         }
     }
 
+    /// Returns the same store, whose responses count as progress for `watchdog`.
+    #[must_use]
+    pub fn watched_by(&self, watchdog: &Watchdog) -> Self {
+        Self {
+            store: watchdog.watch(Arc::clone(&self.store)),
+            ..self.clone()
+        }
+    }
+
     /// Returns the store for checks that restore nothing. They must also read snapshots from before encryption was enabled.
     #[must_use]
     pub fn allowing_unauthenticated(&self) -> Self {
@@ -105,14 +114,15 @@ impl Location {
         self.clone().with_keys(keys.as_ref())
     }
 
-    /// Lists this cluster's objects, omitting snapshots that are excluded from restores. See also
-    /// [`Listing::excluding_unreadable_tags`].
+    /// Lists this cluster's objects, omitting snapshots that are excluded from restores.
     pub async fn listing(&self) -> Result<Listing, StoreError> {
         let (listing, listed) = self.complete_listing().await?;
-        let (excluded, denied) = self.exclusions(&listed).await?;
-        let listing = listing
-            .excluding(excluded.iter().map(String::as_str))
-            .excluding_unreadable_tags(&denied)?;
+        let exclusions = self.exclusions(&listed).await?;
+        if let Some(warning) = exclusions.warning() {
+            tracing::warn!("{warning}");
+        }
+
+        let listing = listing.excluding(exclusions.excluded.iter().map(String::as_str));
         self.require_prefix_above_v2(&listing, &listed)?;
         let (listing, forged) =
             encrypted::authenticate_records(self.store.as_ref(), listing).await?;
@@ -122,32 +132,9 @@ impl Location {
         }
     }
 
-    /// Returns the keys of the excluded snapshots, and the errors of those whose tags may not be read.
-    pub async fn exclusions(
-        &self,
-        listed: &[Listed],
-    ) -> Result<(BTreeSet<String>, BTreeMap<String, StoreError>), StoreError> {
-        let candidates: Vec<_> = listed
-            .iter()
-            .filter(|it| it.may_be_excluded && Key::parse(&self.prefix, &it.key).is_ok())
-            .collect();
-        let (mut excluded, mut denied) = (BTreeSet::new(), BTreeMap::new());
-        for batch in candidates.chunks(PARALLEL_TAG_REQUESTS) {
-            let results = join_all(batch.iter().map(|it| self.store.is_excluded(&it.key))).await;
-            for (object, result) in batch.iter().zip(results) {
-                match result {
-                    Ok(is_excluded) => excluded.extend(is_excluded.then(|| object.key.clone())),
-                    Err(error) if matches!(error.kind, ErrorKind::Denied(_)) => {
-                        denied.insert(object.key.clone(), error);
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
-        }
-        if let Some(error) = denied.values().next() {
-            tracing::warn!(%error, snapshots = denied.len(), "cannot check snapshots for the x-etcd-snapshot-exclude tag");
-        }
-        Ok((excluded, denied))
+    /// Returns the snapshots among `listed` that are excluded from restores.
+    pub async fn exclusions(&self, listed: &[Listed]) -> Result<Exclusions, StoreError> {
+        Exclusions::read(self.store.as_ref(), &self.prefix, listed).await
     }
 
     /// Lists this cluster's objects, including the excluded snapshots. The timeline records are not authenticated.
@@ -209,7 +196,6 @@ impl Location {
     }
 }
 
-const PARALLEL_TAG_REQUESTS: usize = 32;
 const MAX_MANIFEST_BYTES: u64 = 64 << 20;
 pub const MAX_RECORD_BYTES: u64 = 1 << 20;
 

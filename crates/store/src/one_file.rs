@@ -17,6 +17,7 @@ use druid_etcd_format::Revision;
 use jiff::Timestamp;
 
 pub use self::content::NoSnapshot;
+use super::exclusions::ExcludeTag;
 use super::{Body, ErrorKind, Listed, Store, StoreError, StoreFuture};
 use crate::encryption::{Keys, format};
 
@@ -152,7 +153,7 @@ impl OneFile {
             bytes: Some(self.bytes + self.digest.len() as u64),
             uploaded: None,
             immutable_until: None,
-            may_be_excluded: false,
+            exclude_tag: ExcludeTag::Absent,
         }
     }
 

@@ -17,6 +17,8 @@ const RANGE: u64 = 4 << 20;
 /// Reads an object sequentially. Two ranges are prefetched while one is consumed, which uses at most 12 MiB. The store
 /// retries each range, so a dropped connection does not restart the download.
 ///
+/// The reader continues to the end of the object, even past its listed size, because some servers list too few bytes.
+///
 /// Use only on threads that may block.
 #[derive(Debug)]
 pub struct ObjectReader {
@@ -99,7 +101,7 @@ pub fn store_error(error: &io::Error) -> Option<&StoreError> {
     error.get_ref()?.downcast_ref()
 }
 
-/// Requests the ranges in order without waiting for the responses.
+/// Requests the ranges in order. Within the listed size, it does not wait for the responses.
 async fn prefetch(
     store: Arc<dyn Store>,
     key: String,
@@ -121,25 +123,34 @@ async fn prefetch(
             return;
         }
     };
+
     let mut start = 0;
-    while start < size {
-        let end = size.min(start + range);
+    loop {
         let Ok(capacity) = ranges.reserve().await else {
             return;
         };
-        let (answer, ready) = oneshot::channel();
-        let (store, key) = (Arc::clone(&store), key.clone());
-        tokio::spawn(async move {
-            let mut answer = answer;
-            tokio::select! {
-                got = read_exact_range(&*store, &key, start..end, size) => {
-                    let _ = answer.send(got);
-                }
-                () = answer.closed() => {}
-            }
-        });
+        let (mut answer, ready) = oneshot::channel();
         capacity.send(ready);
-        start = end;
+
+        let wanted = start..start + range;
+        start = wanted.end;
+        if wanted.end <= size {
+            let (store, key) = (Arc::clone(&store), key.clone());
+            tokio::spawn(async move {
+                tokio::select! {
+                    got = read_range(&*store, &key, wanted, size) => drop(answer.send(got)),
+                    () = answer.closed() => {}
+                }
+            });
+            continue;
+        }
+
+        // Beyond the listed size, only the response shows whether another range follows.
+        let got = read_range(&*store, &key, wanted, size).await;
+        let is_full = got.as_ref().is_ok_and(|bytes| bytes.len() as u64 == range);
+        if answer.send(got).is_err() || !is_full {
+            return;
+        }
     }
 }
 
@@ -158,8 +169,8 @@ async fn size(store: &dyn Store, key: &str) -> Result<u64, StoreError> {
     found.bytes.ok_or_else(no_size)
 }
 
-/// Reads a range and fails if the result is short.
-async fn read_exact_range(
+/// Reads a range, and fails if the object ends before its listed `size`.
+async fn read_range(
     store: &dyn Store,
     key: &str,
     range: Range<u64>,
@@ -167,7 +178,7 @@ async fn read_exact_range(
 ) -> Result<Bytes, StoreError> {
     let got = store.get(key, range.clone()).await?;
     let end = range.start + got.len() as u64;
-    if end == range.end {
+    if end >= range.end.min(size) {
         return Ok(got);
     }
     Err(StoreError {

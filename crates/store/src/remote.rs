@@ -12,6 +12,7 @@
 //! - The vendors' SDKs would need one adapter, one retry policy and one error mapping each, and none covers Swift.
 
 mod azure;
+mod checksum;
 mod error_responses;
 mod gcs;
 mod http_client;
@@ -32,8 +33,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use druid_backup_core::access::{Access, lists_others};
 use druid_backup_core::versions::Versioning;
-use http::header::CONTENT_RANGE;
-use http::{Method, StatusCode};
+use http::Method;
 use tokio::sync::oneshot;
 
 use self::protocol::Protocol;
@@ -60,11 +60,11 @@ pub(super) fn connect(
         container: site.container.clone(),
     };
     Ok(match &site.account {
-        Account::S3(it) => Remote::open(site, limits, s3::S3::new(http, site, it)),
+        Account::S3(it) => Remote::open(site, limits, s3::S3::new(http, site, it)?),
         Account::Oss(it) => Remote::open(site, limits, s3::S3::of_alibaba(http, it)),
         Account::Abs(it) => Remote::open(site, limits, azure::Azure::new(http, site, it)),
         Account::Gcs(it) => Remote::open(site, limits, gcs::Gcs::new(http, it)),
-        Account::Swift(_) => Remote::open(site, limits, swift::Swift(http)),
+        Account::Swift(_) => Remote::open(site, limits, swift::Swift::new(http)),
     })
 }
 
@@ -118,7 +118,7 @@ impl<P: Protocol> Remote<P> {
 impl<P: Protocol> Store for Remote<P> {
     fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
         Box::pin(async move {
-            let missing = || ErrorKind::NoContainer(self.protocol.http().container.clone());
+            let missing = || self.protocol.missing_bucket();
             let listed =
                 found(self.protocol.list(prefix).await).and_then(|it| it.ok_or_else(missing));
             let mut listed = listed.map_err(|kind| self.failed("list", prefix, kind))?;
@@ -129,12 +129,7 @@ impl<P: Protocol> Store for Remote<P> {
     }
 
     fn is_excluded<'a>(&'a self, key: &'a str) -> StoreFuture<'a, bool> {
-        self.on("read the tags of", key, async move {
-            match self.protocol.is_excluded(key).await {
-                Err(ErrorKind::NotFound | ErrorKind::Unsupported(_)) => Ok(false),
-                result => result,
-            }
-        })
+        self.on("read the tags of", key, self.protocol.is_excluded(key))
     }
 
     fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
@@ -146,22 +141,7 @@ impl<P: Protocol> Store for Remote<P> {
     }
 
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
-        self.on("read", key, async move {
-            if range.is_empty() {
-                return Ok(Bytes::new());
-            }
-            let call = self.protocol.read(Method::GET, key).range(&range);
-            let (head, body) = self.protocol.http().send(call).await?.into_parts();
-            let offset = |at: u64| usize::try_from(at).unwrap_or(usize::MAX).min(body.len());
-            Ok(match head.status {
-                StatusCode::RANGE_NOT_SATISFIABLE => Bytes::new(),
-                // The server has ignored the range.
-                StatusCode::OK if !head.headers.contains_key(CONTENT_RANGE) => {
-                    body.slice(offset(range.start)..offset(range.end))
-                }
-                _ => body,
-            })
-        })
+        self.on("read", key, self.protocol.get(key, range))
     }
 
     fn put<'a>(&'a self, key: &'a str, body: Body) -> StoreFuture<'a, u64> {

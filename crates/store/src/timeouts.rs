@@ -9,7 +9,7 @@ use super::ErrorKind;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// Timeout per attempt, excluding the time allowed for the transfer.
+    /// An attempt fails if it makes no progress for this long.
     pub deadline: Duration,
     /// Maximum number of attempts, including the first.
     pub tries: u32,

@@ -344,23 +344,3 @@ fn new_full_snapshot_sorts_last_at_its_revision() {
         [1006, 1006, 1500, 900]
     );
 }
-
-#[test]
-fn unreadable_tags_at_the_end_of_an_abandoned_timeline_block_only_that_timeline() {
-    let keys = [
-        "v2/Full-00000000-00000005-1700000000",
-        "v2/Incr-00000006-00000009-1700000010",
-        "timelines/2-9f3c01ab/Full-00000000-00000003-1700000100",
-    ];
-    let denying = |key: &str| {
-        Listing::read(&Prefix::default(), keys.map(|it| (it, Some(1))))
-            .excluding_unreadable_tags(&[(key.to_owned(), "denied")].into())
-    };
-    let listing = denying(keys[1]).unwrap();
-    assert_eq!(listing.newest().unwrap().to.get(), 3);
-    assert!(matches!(
-        listing.on(TimelineId::INITIAL).newest(),
-        Err(Refusal::UnreadableTags(_))
-    ));
-    assert_eq!(denying(keys[2]), Err("denied"));
-}

@@ -38,7 +38,6 @@ pub(super) fn longest_chain(
             listing::Refusal::Empty { .. }
             | listing::Refusal::NoFull { .. }
             | listing::Refusal::Base { .. }
-            | listing::Refusal::UnreadableTags(_)
             | listing::Refusal::BaseHoldsLess { .. } => Err(Refusal::Nothing(refusal)),
         },
     }

@@ -26,7 +26,6 @@ impl StoreView {
             Err(
                 refusal @ (Refusal::Base { .. }
                 | Refusal::BaseHoldsLess { .. }
-                | Refusal::UnreadableTags(_)
                 | Refusal::Delta { .. }
                 | Refusal::Hole { .. }),
             ) => (None, Some(refusal.to_string())),

@@ -18,6 +18,9 @@ pub struct Standing {
     pub fork_revision: Option<Revision>,
     pub created: Option<Timestamp>,
     pub conflict: Option<Conflict>,
+    /// The warning about snapshots whose tags are unreadable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tag_warning: Option<String>,
 }
 
 /// A state of the store that needs attention. The cluster is still backed up.
@@ -33,16 +36,34 @@ pub enum Conflict {
         own: TimelineId,
         others: Vec<TimelineId>,
     },
-    #[error(
-        "etcd has diverged from timeline {other} of the backup store, which reaches revision {revision}; this cluster \
-         is backed up on timeline {own}, which etcd-backup-restore would not restore; restore the timeline that you \
-         want to keep with a revision bump (kubectl druid restore NAME --timeline ID), or use a new prefix"
-    )]
+    #[error("{}", describe_behind_store(*own, *other, *revision, *is_failed_restore))]
     BehindStore {
         own: TimelineId,
         other: TimelineId,
         revision: Revision,
+        /// Whether the other timeline has only the snapshot of a restore on which no cluster ran.
+        #[serde(default, rename = "isFailedRestore")]
+        is_failed_restore: bool,
     },
+}
+
+fn describe_behind_store(
+    own: TimelineId,
+    other: TimelineId,
+    revision: Revision,
+    is_failed_restore: bool,
+) -> String {
+    if is_failed_restore {
+        return format!(
+            "a failed restore has left a snapshot of revision {revision} on timeline {other}, which etcd-backup-restore \
+             would restore; this cluster is backed up on timeline {own}; wait until garbage collection deletes that snapshot"
+        );
+    }
+    format!(
+        "etcd has diverged from timeline {other} of the backup store, which reaches revision {revision}; this cluster \
+         is backed up on timeline {own}, which etcd-backup-restore would not restore; restore the timeline that you \
+         want to keep with a revision bump (kubectl druid restore NAME --timeline ID), or use a new prefix"
+    )
 }
 
 impl Standing {
@@ -56,6 +77,7 @@ impl Standing {
             fork_revision: record.and_then(|it| it.fork_revision),
             created: record.map(|it| it.created),
             conflict: conflict(timelines, own),
+            tag_warning: None,
         }
     }
 }
@@ -76,5 +98,6 @@ fn conflict(timelines: &Timelines, own: TimelineId) -> Option<Conflict> {
         own,
         other: highest.id,
         revision: highest.last()?,
+        is_failed_restore: timelines.is_failed_restore(highest),
     })
 }

@@ -13,7 +13,7 @@ use druid_etcd_format::Revision;
 use crate::history::{History, object_covering};
 use crate::listing::{Listing, Object};
 use crate::names::Kind;
-use crate::timeline::{Author, Placement, Reason, Timeline, TimelineId, Timelines};
+use crate::timeline::{Author, Placement, REVISION_BUMP, Reason, Timeline, TimelineId, Timelines};
 
 /// Bounds the downloads of a new leader. The newest overlaps are compared first.
 const MAX_OVERLAP_COMPARISONS: usize = 16;
@@ -49,6 +49,16 @@ impl Cluster {
         !timeline
             .origin()
             .is_some_and(|recorded| origin.is_recorded_as(recorded))
+    }
+
+    /// Returns whether the timeline ends with the snapshot of this cluster's own restore, which could not write a record.
+    /// No other writer can cover the distance of a bump. See [`crate::point::fork::needs_no_record`].
+    fn was_restored_onto(&self, timeline: &Timeline) -> bool {
+        self.author.origin.is_some_and(|origin| {
+            let is_lossless = origin.store_end == (timeline.id, Some(origin.revision));
+            let bump = origin.bumped_to.map(|to| to.get() - origin.revision.get());
+            is_lossless && bump >= Some(REVISION_BUMP) && origin.bumped_to == timeline.last()
+        })
     }
 
     /// Returns the timeline and the revision that the cluster was restored from, unless a record already names that restore.
@@ -202,6 +212,9 @@ fn relation(listing: &Listing, cluster: &Cluster, evidence: &Evidence) -> Result
         && !timelines.active().contains(&timeline);
     if is_restored && was_replaced {
         return Ok(Relation::Differs);
+    }
+    if cluster.was_restored_onto(timeline) {
+        return Ok(Relation::Continues(History::Same));
     }
     let is_identified = is_identified(timelines, timeline, cluster);
     let is_at_end = last == cluster.revision

@@ -9,6 +9,7 @@ use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
 
 use crate::listing::Listing;
 use crate::names::Prefix;
+use crate::retention::FAILED_RESTORE_GRACE;
 use crate::retention::{ABANDONED_RETENTION, obsolete_records};
 use crate::timeline::{Conflict, Placement, REVISION_BUMP, Reason, Record, Timeline, TimelineId};
 use world::{Guard, World};
@@ -425,6 +426,9 @@ fn failed_restores_do_not_compete_with_the_cluster_that_continued() {
         world.back_up(0);
         world.audit(0);
         assert_eq!(world.listing().timelines().default_for(None), Ok(FIRST));
+        let conflict = world.standing(0).conflict.unwrap().to_string();
+        assert!(conflict.starts_with("a failed restore"), "{conflict}");
+        world.now += FAILED_RESTORE_GRACE * 2;
         world.collect(0);
         assert_eq!(world.standing(0).conflict, None);
         crate::compaction::admit(world.listing().timelines(), FIRST, None, world.now).unwrap();
@@ -462,12 +466,27 @@ fn compaction_during_the_start_of_a_timeline_is_no_second_writer() {
 }
 
 #[test]
+fn old_cluster_keeps_the_snapshot_of_a_recent_restore() {
+    let mut world = backed_up();
+    world.clusters.push(world.clusters[0].clone());
+    world.restore(1, FIRST, 2);
+    let restored = world.listing().timeline().id;
+
+    world.write(0, 1);
+    world.back_up(0);
+    world.collect(0);
+
+    assert_eq!(world.restored(restored), world.clusters[1].writes);
+}
+
+#[test]
 fn restored_cluster_replaces_a_snapshot_that_the_old_cluster_deleted() {
     let mut world = backed_up();
     world.clusters.push(world.clusters[0].clone());
     world.restore(1, FIRST, 2);
     world.write(0, 1);
     world.back_up(0);
+    world.now += FAILED_RESTORE_GRACE * 2;
     world.collect(0);
     world.write(1, 1);
     world.back_up(1);

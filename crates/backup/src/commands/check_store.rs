@@ -1,6 +1,9 @@
-//! `druid check-store`: tries the operations of a backup on a scratch object.
+//! `druid check-store`: tries the operations of a backup and a restore on a scratch snapshot.
 
+mod backups;
 mod checks;
+mod disguise;
+mod outcome;
 
 use std::process::ExitCode;
 
@@ -15,9 +18,12 @@ const COMMAND: &str = "check-store";
 
 /// Check that a backup store works with your credentials and encryption settings.
 ///
-/// Uploads a scratch object of 16 MiB in parts, lists it, reads it in ranges and deletes it. Reports missing permissions,
-/// versioning, locks and throughput. The object is PREFIX/check-store-RANDOM. No backup is read or changed. A bucket with a
-/// retention policy keeps the object until you delete it after the retention period.
+/// Backs up a scratch snapshot of 16 MiB, restores it and deletes it, with the same code as for real snapshots. Also checks
+/// that the newest backup is listed without gaps and can be opened. Reports missing permissions, versioning, locks and
+/// throughput.
+///
+/// No backup is changed. The scratch objects are PREFIX/v2/check-store-RANDOM and PREFIX/timelines/check-store-RANDOM. A
+/// bucket with a retention policy keeps them until you delete them after the retention period.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Exit codes: 0 no check failed, 1 a check failed or the store could not be opened.
@@ -46,7 +52,7 @@ pub async fn run(args: Args) -> ExitCode {
     let twice = async { ctrl_c().await.and(ctrl_c().await) };
     let report = tokio::select! {
         report = scratch.check(&progress, ctrl_c()) => report,
-        Ok(()) = twice => return output::fail(COMMAND, &"interrupted; the scratch object may remain"),
+        Ok(()) = twice => return output::fail(COMMAND, &"interrupted; the scratch objects may remain"),
     };
     if args.output == Format::Json {
         output::json(&report);
@@ -59,7 +65,7 @@ pub async fn run(args: Args) -> ExitCode {
 
 fn open(at: &StoreSelection) -> Result<Scratch, StoreSelectionError> {
     at.warn_unused();
-    // The store's own encryption applies only to snapshot names, which etcd-backup-restore would take for a backup.
+    // The checks add the encryption, because it must be above the disguise of the scratch snapshot.
     let flags = at.flags()?.with_keys(None);
     Ok(Scratch::new(flags.open(&Env::of_process())?, at.keys()))
 }

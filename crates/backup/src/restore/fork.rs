@@ -2,20 +2,24 @@
 //!
 //! The record is stored first, then the full snapshot, and the data directory is replaced last. No client can therefore
 //! see a state that the store lacks. After a crash at any step, the restore can be repeated; it then bumps further.
+//!
+//! A store from before timelines may have credentials that cannot write a record. A restore of its latest state abandons no
+//! write, so it continues without a new timeline.
 
 use druid_backup_core::codec::Codec;
+use druid_backup_core::listing::Listing;
 use druid_backup_core::names::{Name, UnixSeconds};
 use druid_backup_core::point::fork::{self, ForkRefusal};
 use druid_backup_core::raft_index::highest_start;
 use druid_backup_core::replay::{Bump, Plan};
-use druid_backup_core::timeline::{Placement, Reason, TaskFingerprint, TimelineId};
+use druid_backup_core::timeline::{Placement, Reason, TaskFingerprint, Timeline, TimelineId};
 use druid_common::clock;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::Identity;
-use druid_store::StoreError;
 use druid_store::encrypted::require_keys;
 use druid_store::location::Location;
+use druid_store::{ErrorKind, StoreError};
 use druid_upgrade::etcd::version::Minor;
 use jiff::Timestamp;
 use thiserror::Error;
@@ -154,10 +158,21 @@ pub fn restore(
         if let Some(record) = &mut timeline.record {
             record.task = fork.task;
         }
-        runtime.block_on(write_record(location, &timeline))?;
+
         let name = Name::full(revision, created, Codec::Gzip, false);
-        upload::store(runtime, location, &timeline, name, &database, progress)?;
-        Ok(timeline.id)
+        let upload = |timeline: &Timeline| {
+            upload::store(
+                runtime,
+                location,
+                timeline,
+                name.clone(),
+                &database,
+                progress,
+            )
+            .map(drop)
+        };
+        let recorded = runtime.block_on(write_record(location, &timeline));
+        store_snapshot(recorded, &listing, &timeline, upload, progress)
     };
     let timeline = fork.destination.map(start_timeline).transpose()?;
     let announced = replaced::announce(into, &replayed, progress);
@@ -171,4 +186,36 @@ pub fn restore(
         timeline,
         revision,
     })
+}
+
+/// Uploads the restored snapshot, and returns its timeline. That is the `new` one unless its record was denied.
+fn store_snapshot(
+    recorded: Result<(), StoreError>,
+    listing: &Listing,
+    new: &Timeline,
+    upload: impl Fn(&Timeline) -> Result<(), UploadError>,
+    progress: &dyn Observer,
+) -> Result<TimelineId, ForkError> {
+    let Err(refusal) = recorded else {
+        upload(new)?;
+        return Ok(new.id);
+    };
+    if !is_denied(&refusal) || !fork::needs_no_record(listing, new) {
+        return Err(refusal.into());
+    }
+
+    progress.warn(&format!(
+        "the restore continues without a new timeline: {refusal}"
+    ));
+    match upload(listing.timeline()) {
+        Err(UploadError::Store(error)) if is_denied(&error) => {
+            progress.warn(&format!("the restored cluster has no backup yet: {error}"));
+        }
+        uploaded => uploaded?,
+    }
+    Ok(listing.timeline().id)
+}
+
+fn is_denied(error: &StoreError) -> bool {
+    matches!(error.kind, ErrorKind::Denied(_))
 }

@@ -23,6 +23,7 @@ use druid_sidecar_core::metrics::Failure;
 use druid_store::encrypted::{check_header, upload_name};
 use druid_store::location::Location;
 use druid_store::put::upload;
+use druid_store::watchdog::Watchdog;
 use druid_store::{ErrorKind, Store, StoreError};
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
@@ -32,9 +33,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::survey::{ETCD_CALL_TIMEOUT, OwnTimeline, SurveyError};
-use super::{
-    Etcd, Leadership, Leases, Notice, Order, STORE_TIMEOUT, SnapshotterOptions, timeout_message,
-};
+use super::{Etcd, Leadership, Leases, Notice, Order, SnapshotterOptions};
 use crate::capture::{self, Capture, CaptureEvent, Command, SealedFile};
 use crate::collect::{Collector, Round};
 use crate::full::{self, FullError};
@@ -508,7 +507,7 @@ impl Driver {
                     let name = upload_name(store.as_ref(), name);
                     own.audit().expect(&name);
                     let key = Key::new(&prefix, name).in_layout(own.timeline.layout());
-                    put(store.as_ref(), key, &sealed.file, sealed.bytes).await
+                    put(store, key, &sealed.file, sealed.bytes).await
                 }
                 None => Err("the system clock is before 1970; correct it".to_owned()),
             };
@@ -599,27 +598,34 @@ async fn revision(client: &Client) -> Result<Revision, String> {
     Revision::new(revision).ok_or_else(|| format!("etcd reported invalid revision {revision}"))
 }
 
-async fn put(store: &dyn Store, key: Key, file: &Arc<File>, bytes: u64) -> Result<Object, String> {
-    let text = key.to_string();
-    match tokio::time::timeout(STORE_TIMEOUT, upload(store, &text, file, bytes)).await {
-        Ok(Ok(bytes)) => Ok(Object {
-            key,
-            bytes: Some(bytes),
-        }),
-        // An attempt whose response was lost may have written the object, and immutability rejects the retry.
-        Ok(Err(error)) if matches!(error.kind, ErrorKind::Immutable(_)) => {
-            // The size of an age header varies, but an authentic header identifies the object.
-            let is_own =
-                key.name.is_encrypted() && matches!(check_header(store, &key).await, Ok(Ok(_)));
-            match store.head(&text).await {
-                Ok(Some(there)) if is_own || there.bytes == Some(bytes) => Ok(Object {
-                    key,
-                    bytes: there.bytes,
-                }),
-                _ => Err(error.to_string()),
-            }
+async fn put(
+    store: Arc<dyn Store>,
+    key: Key,
+    file: &Arc<File>,
+    bytes: u64,
+) -> Result<Object, String> {
+    let (watchdog, text) = (Watchdog::for_job(), key.to_string());
+    let store = watchdog.watch(store);
+    let uploaded = watchdog
+        .run(upload(store.as_ref(), &text, file, bytes))
+        .await;
+    let uploaded = uploaded.map_err(|stalled| format!("the delta snapshot upload {stalled}"))?;
+
+    let bytes = match uploaded {
+        Ok(bytes) => Some(bytes),
+        Err(error) if is_stored_encrypted(store.as_ref(), &key, &error).await => {
+            let stored = store.head(&text).await.ok().flatten();
+            stored.ok_or_else(|| error.to_string())?.bytes
         }
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(timeout_message("the delta snapshot upload")),
-    }
+        Err(error) => return Err(error.to_string()),
+    };
+    Ok(Object { key, bytes })
+}
+
+/// An earlier upload of this delta may have succeeded unnoticed, and a lock then refuses the next one. The store recognizes
+/// equal content, but each encryption gives other bytes. An authentic header identifies the object instead.
+async fn is_stored_encrypted(store: &dyn Store, key: &Key, refusal: &StoreError) -> bool {
+    matches!(refusal.kind, ErrorKind::Immutable(_))
+        && key.name.is_encrypted()
+        && matches!(check_header(store, key).await, Ok(Ok(_)))
 }

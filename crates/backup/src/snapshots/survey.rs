@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -13,7 +12,6 @@ use druid_backup_core::leftovers::{Parts, missing_parts};
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::names::Key;
 use druid_backup_core::origin::Origin;
-use druid_backup_core::retention::is_redundant;
 use druid_backup_core::timeline::Timeline;
 use druid_backup_core::writer::audit::{Audit, Verdict};
 use druid_backup_core::writer::locate::{Cluster, Evidence, Located, Probe, locate};
@@ -24,14 +22,15 @@ use druid_etcd_format::data_dir::ClusterId;
 use druid_etcd_format::snapshot_file::Database;
 use druid_store::encrypted::{authenticate_records, outdated_snapshot, require_keys};
 use druid_store::encryption::KeyError;
+use druid_store::exclusions::{ExcludeTag, Exclusions};
 use druid_store::location::Location;
+use druid_store::watchdog::Watchdog;
 use druid_store::{ErrorKind, Listed, StoreError};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 
-use super::{STORE_TIMEOUT, SnapshotterOptions, timeout_message};
+use super::SnapshotterOptions;
 use crate::capture::history::{of_etcd, origin_of};
 use crate::full::FullError;
 use crate::restore::progress::{BesideEtcd, Unobserved};
@@ -81,8 +80,6 @@ pub(super) struct OwnTimeline {
     pub(super) timeline: Timeline,
     pub(super) origin: Option<Origin>,
     audit: Mutex<Audit>,
-    /// Whether a lock has refused the deletion of a failed restore, which is then left to garbage collection.
-    has_locks: AtomicBool,
 }
 
 impl OwnTimeline {
@@ -91,7 +88,6 @@ impl OwnTimeline {
             timeline: listing.timeline().clone(),
             origin: cluster.author.origin,
             audit: Mutex::new(Audit::new(listing, cluster)),
-            has_locks: AtomicBool::new(false),
         }
     }
 
@@ -105,6 +101,8 @@ pub(super) struct Audited {
     pub(super) verdict: Verdict,
     /// Why the newest chain cannot be restored, although it is listed.
     pub(super) unrestorable: Option<String>,
+    /// The warning about unreadable tags in the newest chain.
+    pub(super) tag_warning: Option<String>,
     pub(super) listing: Listing,
     pub(super) listed: Vec<Listed>,
 }
@@ -123,21 +121,19 @@ impl Surveyor {
     /// Lists the store, and fails if it needs a key for writing. Excluded snapshots count, because their revisions are
     /// taken.
     pub(super) async fn list(&self) -> Result<(Listing, Vec<Listed>), SurveyError> {
+        let watchdog = Watchdog::for_job();
+        let location = self.location.watched_by(&watchdog);
         let list = async {
-            let (listing, listed) = self.location.complete_listing().await?;
-            require_keys(self.location.store.as_ref(), &listing).await?;
+            let (listing, listed) = location.complete_listing().await?;
+            require_keys(location.store.as_ref(), &listing).await?;
             Ok((listing, listed))
         };
-        timeout(STORE_TIMEOUT, list).await.unwrap_or_else(|_| {
-            Err(SurveyError::Store(StoreError {
-                verb: "list",
-                object: self.location.prefix.to_list(),
-                kind: ErrorKind::TimedOut {
-                    seconds: STORE_TIMEOUT.as_secs(),
-                    tries: 1,
-                },
-            }))
-        })
+
+        watchdog.run(list).await.map_err(|kind| StoreError {
+            verb: "list",
+            object: location.prefix.to_list(),
+            kind,
+        })?
     }
 
     /// Adds the origin, which is expensive to read.
@@ -211,7 +207,7 @@ impl Surveyor {
     ) -> Result<Audited, SurveyError> {
         let (listing, listed) = self.list().await?;
         // A store with eventual consistency may not list the record yet.
-        let mut listing = listing
+        let listing = listing
             .with_timelines([own.timeline.clone()])
             .on(own.timeline.id);
         let mut cluster = self.cluster(true).await?;
@@ -226,16 +222,19 @@ impl Surveyor {
                 Err(probe) => self.probe(probe, &mut evidence).await?,
             };
         };
+
+        // An outage of the store says nothing about the tags.
+        let exclusions = self.newest_exclusions(&listing, &listed).await;
+        let exclusions = exclusions.unwrap_or_default();
+
         let (mut unrestorable, now) = (None, cluster.author.now);
         if verdict == Verdict::Continue && !before_full {
-            unrestorable = self.unrestorable(&listing, &listed, now).await;
+            unrestorable = self.unrestorable(&listing, &exclusions, now).await;
             if unrestorable.is_some() && own.audit().may_replace_chain(&listing, now) {
                 verdict = Verdict::Broken;
             }
         }
-        if verdict == Verdict::Continue && !own.has_locks.load(Ordering::Relaxed) {
-            listing = self.delete_failed_restores(own, listing).await;
-        }
+
         // A lifecycle rule or a user may have deleted the record.
         let record = own.timeline.record_key(&self.location.prefix);
         if before_full
@@ -248,6 +247,7 @@ impl Surveyor {
         Ok(Audited {
             verdict,
             unrestorable,
+            tag_warning: exclusions.warning(),
             listing,
             listed,
         })
@@ -260,37 +260,45 @@ impl Surveyor {
         }
     }
 
+    /// Reads the tags of the newest chain.
+    async fn newest_exclusions(
+        &self,
+        listing: &Listing,
+        listed: &[Listed],
+    ) -> Result<Exclusions, StoreError> {
+        let (base, deltas) = listing.tail();
+        let chain = deltas.iter().chain(base);
+        let chain: BTreeSet<String> = chain.map(|object| object.key.to_string()).collect();
+
+        let tagged: Vec<Listed> = listed
+            .iter()
+            .filter(|object| {
+                object.exclude_tag != ExcludeTag::Absent && chain.contains(&object.key)
+            })
+            .cloned()
+            .collect();
+        self.location.exclusions(&tagged).await
+    }
+
     /// Checks the newest chain for the faults that its names do not show. An outage of the store is no such fault.
     async fn unrestorable(
         &self,
         listing: &Listing,
-        listed: &[Listed],
+        exclusions: &Exclusions,
         now: jiff::Timestamp,
     ) -> Option<String> {
         if let Some(key) = missing_parts(listing, self.parts, now) {
             return Some(format!("segments of {key} are missing"));
         }
         // The base is the oldest snapshot of its chain, so a lifecycle rule reaches it first.
-        let (base, deltas) = listing.tail();
-        if let Err(error) = self.location.store.get(&base?.key.to_string(), 0..1).await
+        let base = listing.tail().0?;
+        if let Err(error) = self.location.store.get(&base.key.to_string(), 0..1).await
             && matches!(error.kind, ErrorKind::Archived(_) | ErrorKind::Rejected(_))
         {
             return Some(error.to_string());
         }
-        let chain: BTreeSet<String> = deltas
-            .iter()
-            .chain(base)
-            .map(|it| it.key.to_string())
-            .collect();
-        let tagged: Vec<Listed> = listed
-            .iter()
-            .filter(|it| it.may_be_excluded && chain.contains(&it.key))
-            .cloned()
-            .collect();
-        let (excluded, denied) = self.location.exclusions(&tagged).await.ok()?;
-        if let Some(error) = denied.values().next() {
-            return Some(error.to_string());
-        }
+
+        let excluded = &exclusions.excluded;
         let first = excluded.first()?;
         let refusal = listing
             .without(|key| excluded.contains(&key.to_string()))
@@ -340,34 +348,6 @@ impl Surveyor {
         )
     }
 
-    /// Deletes the snapshots of failed restores, without waiting for garbage collection. Each restore has
-    /// verified the chain from which it built its snapshot, and that chain stays.
-    async fn delete_failed_restores(&self, own: &OwnTimeline, listing: Listing) -> Listing {
-        let mut deleted = Vec::new();
-        for timeline in listing.timelines().all() {
-            if !is_redundant(&listing, timeline) {
-                continue;
-            }
-            for snapshot in listing.on(timeline.id).snapshots() {
-                let key = snapshot.key.to_string();
-                match self.location.store.delete(&key).await {
-                    Ok(()) => {
-                        tracing::info!(key, "deleted the snapshot of a failed restore");
-                        deleted.push(key);
-                    }
-                    Err(error) => {
-                        own.has_locks.fetch_or(
-                            matches!(error.kind, ErrorKind::Immutable(_)),
-                            Ordering::Relaxed,
-                        );
-                        tracing::debug!(%error, "deleting the snapshot of a failed restore failed");
-                    }
-                }
-            }
-        }
-        listing.excluding(deleted.iter().map(String::as_str))
-    }
-
     /// See [`outdated_snapshot`].
     pub(super) async fn outdated_snapshot(
         &self,
@@ -382,14 +362,14 @@ impl Surveyor {
         probe: Probe,
         evidence: &mut Evidence,
     ) -> Result<Option<Fingerprint>, SurveyError> {
-        let (store, directory, at) = (
-            self.location.allowing_unauthenticated().store,
-            self.temporary.clone(),
-            probe.at,
+        let (directory, at) = (self.temporary.clone(), probe.at);
+        let stored = read_object(
+            &self.location,
+            &probe.object,
+            move |runtime, location, object| {
+                read::fingerprint_at(runtime, &location.store, object, at, &directory)
+            },
         );
-        let stored = read_object(&probe.object, move |runtime, object| {
-            read::fingerprint_at(runtime, &store, object, at, &directory)
-        });
         let stored = stored.await?.flatten();
         let history = match stored {
             Some(stored) => stored.compare(of_etcd(&self.client, stored.revision).await?),
@@ -409,14 +389,11 @@ impl Surveyor {
 
     /// Returns the auth state in a full snapshot, which it downloads.
     pub(super) async fn stored_auth(&self, base: &Object) -> Result<Option<AuthState>, StoreError> {
-        let (location, directory) = (
-            self.location.allowing_unauthenticated(),
-            self.temporary.clone(),
-        );
-        let read = read_object(base, move |runtime, object| {
+        let directory = self.temporary.clone();
+        let read = read_object(&self.location, base, move |runtime, location, object| {
             let base = read::base(
                 runtime,
-                &location,
+                location,
                 object,
                 &directory,
                 &BesideEtcd(&Unobserved),
@@ -431,20 +408,20 @@ impl Surveyor {
 /// Runs a blocking read. Only a failure of the store is an error: a snapshot that cannot be read otherwise must not
 /// block the new snapshots that replace it. That includes a snapshot whose key was lost, or that was deleted or archived.
 async fn read_object<T: Send + 'static>(
+    location: &Location,
     object: &Object,
-    read: impl FnOnce(&Handle, &Object) -> Result<T, ReadError> + Send + 'static,
+    read: impl FnOnce(&Handle, &Location, &Object) -> Result<T, ReadError> + Send + 'static,
 ) -> Result<Option<T>, StoreError> {
+    let watchdog = Watchdog::for_job();
+    let location = location.allowing_unauthenticated().watched_by(&watchdog);
     let (runtime, owned) = (Handle::current(), object.clone());
+    let download = spawn_blocking(move || read(&runtime, &location, &owned));
+
     let unreadable = |error: &dyn Display| {
         tracing::warn!(object = %object.key, %error, "cannot read a snapshot to compare it with etcd");
         Ok(None)
     };
-    match timeout(
-        STORE_TIMEOUT,
-        spawn_blocking(move || read(&runtime, &owned)),
-    )
-    .await
-    {
+    match watchdog.run(download).await {
         Ok(Ok(Ok(found))) => Ok(Some(found)),
         Ok(Ok(Err(ReadError::Store(error))))
             if !error.is_unretrievable()
@@ -454,6 +431,6 @@ async fn read_object<T: Send + 'static>(
         }
         Ok(Ok(Err(error))) => unreadable(&error),
         Ok(Err(error)) => unreadable(&error),
-        Err(_) => unreadable(&timeout_message("the download")),
+        Err(stalled) => unreadable(&stalled),
     }
 }

@@ -105,11 +105,73 @@ async fn excluded_snapshots_do_not_displace_the_chain_that_a_restore_needs() {
 
     store.excluded = Some(vec!["-00000010-", "-00000070-", "-00000080-"]);
     round(&store).await;
-    let listed = store.list("p/").await.unwrap();
-    let last_revisions = listed.iter().map(|it| it.key.split('-').nth(2).unwrap());
-    let mut kept: Vec<u32> = last_revisions.map(|it| it.parse().unwrap()).collect();
-    kept.sort_unstable();
-    assert_eq!(kept, [50, 60, 62, 70, 72, 80, 82]);
+    assert_eq!(last_revisions(&store).await, [50, 60, 62, 70, 72, 80, 82]);
+}
+
+async fn last_revisions(store: &Failing) -> Vec<u32> {
+    let listed = store.list("p/v2/").await.unwrap();
+    let revisions = listed.iter().map(|it| it.key.split('-').nth(2).unwrap());
+    let mut revisions: Vec<u32> = revisions.map(|it| it.parse().unwrap()).collect();
+    revisions.sort_unstable();
+    revisions
+}
+
+#[tokio::test]
+async fn collection_continues_if_no_tag_is_readable() {
+    let (_root, mut store) = store();
+    store.unreadable_tags = vec!["v2/"];
+
+    round(&store).await;
+
+    assert_eq!(last_revisions(&store).await, [70, 80, 82]);
+}
+
+#[tokio::test]
+async fn snapshots_with_unreadable_tags_do_not_displace_a_chain_that_is_known_to_be_usable() {
+    let (_root, mut store) = store();
+    store.unreadable_tags = vec!["-00000010-", "-00000070-", "-00000080-"];
+
+    round(&store).await;
+
+    assert_eq!(last_revisions(&store).await, [50, 60, 62, 70, 72, 80, 82]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_collection_ends_with_an_error() {
+    let (_root, mut store) = store();
+    store.hangs = true;
+
+    let ended = tokio::time::timeout(Duration::from_hours(1), try_round(&store)).await;
+
+    assert!(ended.unwrap().unwrap_err().kind.is_transient());
+}
+
+#[tokio::test]
+async fn snapshot_of_a_failed_restore_is_kept_until_the_newest_chain_is_intact() {
+    const BUMPED: u32 = 1_000_000_072;
+    let (root, store) = store();
+    let restored_at = now() - SignedDuration::from_hours(2);
+    let record = serde_json::json!({
+        "reason": "Restore", "parent": "1", "forkRevision": 72, "created": restored_at,
+    });
+    let records = root.path().join("p/timelines");
+    std::fs::create_dir(&records).unwrap();
+    std::fs::write(
+        records.join(format!("2-9f3c01ab.from-{BUMPED}.json")),
+        record.to_string(),
+    )
+    .unwrap();
+    let snapshot = format!("p/v2/Full-00000000-{BUMPED}-{}.gz", restored_at.as_second());
+    std::fs::write(root.path().join(snapshot), FULL).unwrap();
+
+    // The newest delta is corrupt.
+    round(&store).await;
+    assert_eq!(last_revisions(&store).await, [70, 80, 82, BUMPED]);
+
+    let delta = format!("p/v2/Incr-00000081-00000082-{}.gz", now().as_second() + 60);
+    store.delete(&delta).await.unwrap();
+    round(&store).await;
+    assert_eq!(last_revisions(&store).await, [70, 80]);
 }
 
 #[tokio::test]

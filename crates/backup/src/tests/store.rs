@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use bytes::Bytes;
 use druid_backup_core::access::Access;
 use druid_store::digests::Digests;
+use druid_store::exclusions::ExcludeTag;
 use druid_store::local::Local;
 use druid_store::{Body, ErrorKind, Listed, Store, StoreError, StoreFuture};
 use jiff::Timestamp;
@@ -24,6 +25,12 @@ pub(crate) struct Failing {
     pub(crate) immutable: Option<(&'static str, Timestamp)>,
     /// Keys that contain one of these strings are excluded. `None` fails the request for the marks.
     pub(crate) excluded: Option<Vec<&'static str>>,
+    /// The tags of keys that contain one of these strings are unreadable.
+    pub(crate) unreadable_tags: Vec<&'static str>,
+    /// Whether deletions never end.
+    pub(crate) hangs: bool,
+    /// Whether writes to `timelines/` are denied.
+    pub(crate) denies_records: bool,
     /// Whether all snapshots are archived.
     pub(crate) archives: Arc<AtomicBool>,
     /// Overrides the result of the access probes.
@@ -42,6 +49,9 @@ impl Failing {
             access: None,
             archives: Arc::default(),
             excluded: Some(Vec::new()),
+            unreadable_tags: Vec::new(),
+            hangs: false,
+            denies_records: false,
         }
     }
 }
@@ -54,7 +64,7 @@ impl Store for Failing {
                 .fetch_add(listed.len() / 1000 + 1, Ordering::SeqCst);
             for object in &mut listed {
                 let retained = self.immutable.filter(|(part, _)| object.key.contains(part));
-                object.may_be_excluded = true;
+                object.exclude_tag = ExcludeTag::NotListed;
                 object.immutable_until = retained.map(|(_, until)| until);
             }
             Ok(listed)
@@ -63,6 +73,13 @@ impl Store for Failing {
 
     fn is_excluded<'a>(&'a self, key: &'a str) -> StoreFuture<'a, bool> {
         Box::pin(async move {
+            if self.unreadable_tags.iter().any(|it| key.contains(*it)) {
+                let (why, permission) = ("403".to_owned(), "tags/read");
+                return Err(StoreError {
+                    kind: ErrorKind::TagsUnreadable { why, permission },
+                    ..unavailable("read the tags of", key)
+                });
+            }
             let excluded = self
                 .excluded
                 .as_ref()
@@ -90,6 +107,12 @@ impl Store for Failing {
 
     fn put<'a>(&'a self, key: &'a str, mut body: Body) -> StoreFuture<'a, u64> {
         self.attempts.fetch_add(1, Ordering::SeqCst);
+        if self.denies_records && key.contains("timelines/") {
+            return Box::pin(std::future::ready(Err(StoreError {
+                kind: ErrorKind::Denied("403".to_owned()),
+                ..unavailable("write", key)
+            })));
+        }
         if self.writes.load(Ordering::SeqCst) == 0 {
             return self.inner.put(key, body);
         }
@@ -109,6 +132,9 @@ impl Store for Failing {
     }
 
     fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
+        if self.hangs {
+            return Box::pin(std::future::pending());
+        }
         if self.deletions.load(Ordering::SeqCst) == 0 {
             return self.inner.delete(key);
         }

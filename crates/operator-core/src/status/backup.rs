@@ -2,13 +2,27 @@
 
 use druid_api::conditions::{Finding, Kind, Truth};
 use druid_util::duration::later;
+use druid_util::lines::excerpt;
 
 use super::inputs::Backup;
 use super::timing::Timing;
 
-/// Computes the condition `BackupReady`. A sidecar's `failure` counts once a snapshot is missing.
-pub(super) fn backup_ready(backup: &Backup, failure: Option<&str>, timing: &mut Timing) -> Finding {
-    let found = by_leases(backup, timing);
+const MAX_WARNING_CHARS: usize = 1000;
+
+/// Computes the condition `BackupReady`. A sidecar's `failure` counts once a snapshot is missing. Its `warning` changes only
+/// the message, because backups and restores work.
+pub(super) fn backup_ready(
+    backup: &Backup,
+    failure: Option<&str>,
+    warning: Option<&str>,
+    timing: &mut Timing,
+) -> Finding {
+    let mut found = by_leases(backup, timing);
+    if let Some(warning) = warning {
+        let warning = excerpt(warning, MAX_WARNING_CHARS);
+        found.message = format!("{}. Warning: {warning}", found.message);
+    }
+
     match failure.filter(|_| found.status != Truth::True.word()) {
         Some(why) => Finding::new(
             found.kind,

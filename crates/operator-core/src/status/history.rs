@@ -44,7 +44,10 @@ pub(super) fn note(
 
 /// A former leader that is frozen or cut off cannot withdraw its report. If the members cannot be queried, its Lease
 /// also claims leadership until it expires.
-fn leader_standing<'a>(inputs: &'a StatusInputs, members: &[Member]) -> Option<&'a Standing> {
+pub(super) fn leader_standing<'a>(
+    inputs: &'a StatusInputs,
+    members: &[Member],
+) -> Option<&'a Standing> {
     let leaders = members
         .iter()
         .filter(|it| it.role == Some(Role::Leader) && it.why.state() == State::Ready);

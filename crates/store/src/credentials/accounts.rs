@@ -30,8 +30,10 @@ pub(crate) struct S3Account {
     pub(crate) sse: Option<SseKey>,
     /// The key for SSE-KMS. It is set by a flag, because workload identity has no credentials file.
     pub(crate) kms_key: Option<String>,
-    /// Whether uploads carry a CRC-32C instead of an MD5 digest.
-    pub(crate) checksums: bool,
+    /// Whether to use the FIPS endpoint of the region.
+    pub(crate) uses_fips: bool,
+    /// Whether to use the endpoint of the region that supports IPv6.
+    pub(crate) uses_dual_stack: bool,
 }
 
 /// A customer-provided key for server-side encryption (SSE-C).
@@ -72,6 +74,8 @@ pub(crate) enum S3Login {
     Key {
         id: String,
         secret: Secret,
+        /// Only temporary credentials have a token.
+        session_token: Option<Secret>,
     },
     /// Assumes a role with a web identity token.
     WebIdentity {
@@ -118,6 +122,7 @@ impl S3Account {
             (_, _) => S3Login::Key {
                 id: fields.need("accessKeyID")?,
                 secret: fields.secret("secretAccessKey")?,
+                session_token: fields.get("sessionToken")?.map(Secret),
             },
         };
         let sse = match (
@@ -129,10 +134,13 @@ impl S3Account {
         };
         let endpoint = fields.get("endpoint")?;
         let endpoint = endpoint.map(|it| with_scheme(&it, "https"));
-        let when = [("when_supported", true), ("when_required", false)];
+
+        // Users set these fields for servers that reject the AWS SDK's checksums. druid sends none of those.
+        let when = [("when_supported", ()), ("when_required", ())];
         let remedy = "must be when_supported or when_required";
-        let checksums = fields.one_of("requestChecksumCalculation", &when, remedy)?;
+        fields.one_of("requestChecksumCalculation", &when, remedy)?;
         fields.one_of("responseChecksumValidation", &when, remedy)?;
+
         Ok(Self {
             login,
             region,
@@ -147,7 +155,8 @@ impl S3Account {
             },
             sse,
             kms_key: None,
-            checksums: checksums.unwrap_or_else(|| sdk_defaults::aws::uses_crc32c(env)),
+            uses_fips: sdk_defaults::aws::is_enabled(env, "use_fips_endpoint"),
+            uses_dual_stack: sdk_defaults::aws::is_enabled(env, "use_dualstack_endpoint"),
             endpoint,
         })
     }
@@ -166,7 +175,8 @@ impl S3Account {
             trusted_ca: sdk_defaults::aws::ca_bundle(env)?,
             sse: None,
             kms_key: None,
-            checksums: sdk_defaults::aws::uses_crc32c(env),
+            uses_fips: sdk_defaults::aws::is_enabled(env, "use_fips_endpoint"),
+            uses_dual_stack: sdk_defaults::aws::is_enabled(env, "use_dualstack_endpoint"),
         })
     }
 
@@ -178,6 +188,7 @@ impl S3Account {
             login: S3Login::Key {
                 id: fields.need("accessKeyID")?,
                 secret: fields.secret("secretAccessKey")?,
+                session_token: fields.get("sessionToken")?.map(Secret),
             },
             region: fields.need("region")?,
             endpoint: Some(with_scheme(&fields.need("endpoint")?, scheme)),
@@ -186,7 +197,8 @@ impl S3Account {
             trusted_ca: None,
             sse: None,
             kms_key: None,
-            checksums: false,
+            uses_fips: false,
+            uses_dual_stack: false,
         })
     }
 
@@ -207,6 +219,7 @@ impl S3Account {
             login: S3Login::Key {
                 id: need("ECS_ACCESS_KEY_ID", "accessKeyID")?,
                 secret: need("ECS_SECRET_ACCESS_KEY", "secretAccessKey").map(Secret)?,
+                session_token: None,
             },
             region: "US-Standard".to_owned(),
             path_style: Some(true),
@@ -214,7 +227,8 @@ impl S3Account {
             trusted_ca: None,
             sse: None,
             kms_key: None,
-            checksums: false,
+            uses_fips: false,
+            uses_dual_stack: false,
         })
     }
 }

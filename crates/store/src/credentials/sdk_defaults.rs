@@ -81,9 +81,9 @@ pub(super) mod aws {
             .transpose()
     }
 
-    pub(in super::super) fn uses_crc32c(env: &Env) -> bool {
-        setting(env, "request_checksum_calculation")
-            .is_none_or(|it| !it.eq_ignore_ascii_case("when_required"))
+    /// Returns a boolean setting, which is false by default.
+    pub(in super::super) fn is_enabled(env: &Env, key: &str) -> bool {
+        setting(env, key).is_some_and(|value| boolean(&value) == Some(true))
     }
 
     /// Returns the endpoint override.

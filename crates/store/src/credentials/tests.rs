@@ -36,9 +36,9 @@ fn trailing_newlines_are_trimmed() {
     let key = S3Login::Key {
         id: "id".to_owned(),
         secret: Secret::new("secret".to_owned()),
+        session_token: None,
     };
     assert_eq!(account.login, key);
-    assert!(account.checksums);
     assert!(account.path_style.is_none() && !account.insecure);
     assert!(!format!("{account:?}").contains("secret\""), "{account:?}");
 }

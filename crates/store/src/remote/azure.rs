@@ -6,17 +6,22 @@ use bytes::Bytes;
 use http::Method;
 use serde::Deserialize;
 
+use super::checksum::Checksum;
 use super::protocol::{
-    EXCLUDE, MultipartUpload, Protocol, encode, encode_path, has_exclude_tag, http_date, paginate,
+    EXCLUDE, MultipartUpload, Protocol, encode, encode_path, http_date, paginate, read_exclude_tag,
     xml_page,
 };
 use super::transport::{Call, Transport};
 use crate::credentials::AbsAccount;
+use crate::exclusions::ExcludeTag;
 use crate::site::Site;
 use crate::timeouts::random_number;
 use crate::{ErrorKind, Listed};
 
 const API_VERSION: &str = "2022-11-02";
+
+/// The role Storage Blob Data Contributor lacks this permission.
+const READ_TAGS: &str = "Microsoft.Storage/storageAccounts/blobServices/containers/blobs/tags/read";
 
 #[derive(Debug)]
 pub(super) struct Azure {
@@ -62,6 +67,8 @@ struct TagSet {
 #[serde(rename_all = "PascalCase")]
 struct Tag {
     key: String,
+    #[serde(default)]
+    value: String,
 }
 
 #[derive(Deserialize)]
@@ -72,6 +79,17 @@ struct Properties {
     modified: String,
     #[serde(default, rename = "TagCount")]
     tags: u32,
+}
+
+impl Blob {
+    fn exclude_tag(&self) -> ExcludeTag {
+        let excludes = |tag: &Tag| tag.key == EXCLUDE && tag.value == "true";
+        match &self.tags {
+            Some(tags) if tags.tag_set.tag.iter().any(excludes) => ExcludeTag::Present,
+            None if self.properties.tags > 0 => ExcludeTag::NotListed,
+            Some(_) | None => ExcludeTag::Absent,
+        }
+    }
 }
 
 impl Azure {
@@ -92,10 +110,7 @@ impl Azure {
         let pages = paginate(&self.http, call(Method::GET, url), prefix, |response| {
             let Page { blobs, next_marker } = xml_page(response.body())?;
             all.extend(blobs.all.into_iter().map(|it| Listed {
-                may_be_excluded: match it.tags {
-                    Some(tags) => tags.tag_set.tag.iter().any(|it| it.key == EXCLUDE),
-                    None => it.properties.tags > 0,
-                },
+                exclude_tag: it.exclude_tag(),
                 ..Listed::new(
                     it.name,
                     it.properties.bytes,
@@ -134,9 +149,8 @@ impl Protocol for Azure {
     }
 
     fn put(&self, key: &str, content: Bytes) -> Call {
-        call(Method::PUT, self.url(key))
-            .header("x-ms-blob-type", "BlockBlob")
-            .body(content)
+        let call = call(Method::PUT, self.url(key)).header("x-ms-blob-type", "BlockBlob");
+        Checksum::Md5.attach(call, content)
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Listed>, ErrorKind> {
@@ -170,15 +184,14 @@ impl Protocol for Azure {
             BASE64_STANDARD.encode([upload.id, number.into()].map(u64::to_be_bytes).concat());
         let call = call(Method::PUT, self.url(&upload.key))
             .query(&format!("comp=block&blockid={}", encode(&block)));
-        self.http.send(call.body(content)).await?;
+        self.http.send(Checksum::Md5.attach(call, content)).await?;
         Ok(format!("<Latest>{block}</Latest>"))
     }
 
     fn complete(&self, upload: &MultipartUpload<u64>, entries: &[String]) -> Call {
         let blocks = format!("<BlockList>{}</BlockList>", entries.concat());
-        call(Method::PUT, self.url(&upload.key))
-            .query("comp=blocklist")
-            .body(blocks)
+        let call = call(Method::PUT, self.url(&upload.key)).query("comp=blocklist");
+        Checksum::Md5.attach(call, blocks.into())
     }
 
     /// Azure has no such operation, and deletes uncommitted blocks after a week.
@@ -187,10 +200,8 @@ impl Protocol for Azure {
     }
 
     async fn is_excluded(&self, key: &str) -> Result<bool, ErrorKind> {
-        let tags = self
-            .http
-            .send(self.read(Method::GET, key).query("comp=tags"));
-        Ok(has_exclude_tag(tags.await?.body()))
+        let call = self.read(Method::GET, key).query("comp=tags");
+        read_exclude_tag(&self.http, call, READ_TAGS).await
     }
 
     fn list_buckets(&self) -> Option<Call> {

@@ -38,6 +38,17 @@ const TRANSIENT: [&str; 5] = [
     "IDPCommunicationError",
 ];
 
+/// The upload was damaged in transit. OSS uses `InvalidDigest`, and Swift only the status 422.
+const CHECKSUM_MISMATCH: [&str; 4] = [
+    "BadDigest",
+    "InvalidDigest",
+    "Md5Mismatch",
+    "XAmzContentChecksumMismatch",
+];
+
+/// The JSON API of GCS has no error code for a damaged upload.
+const CHECKSUM_MISMATCH_PHRASE: &str = "doesn't match calculated";
+
 const CREDENTIALS: [&str; 7] = [
     "ExpiredToken",
     "InvalidToken",
@@ -93,6 +104,9 @@ pub(super) fn classify(response: &Response<Bytes>, container: &str, now: Timesta
     }
     match status {
         _ if is(&TRANSIENT) => ErrorKind::Unavailable { why, tries: 1 },
+        _ if is(&CHECKSUM_MISMATCH) || has(CHECKSUM_MISMATCH_PHRASE) || status == 422 => {
+            ErrorKind::Unavailable { why, tries: 1 }
+        }
         _ if is(&["NoSuchBucket", "ContainerNotFound"])
             || has("the specified bucket does not exist") =>
         {
@@ -280,6 +294,9 @@ mod tests {
             ("Unavailable", 200, code("InternalError")),
             ("Unavailable", 400, code("RequestTimeout")),
             ("Unavailable", 409, code("OperationAborted")),
+            ("Unavailable", 400, code("BadDigest")),
+            ("Unavailable", 400, code("Md5Mismatch")),
+            ("Unavailable", 422, String::new()),
             ("Rejected", 200, code("InvalidPart")),
             ("Unsupported", 501, String::new()),
         ] {

@@ -12,10 +12,12 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::checksum::Checksum;
 use super::protocol::{EXCLUDE, MultipartUpload, Protocol, encode, json_page, paginate, xml_page};
-use super::transport::{Call, Transport};
-use super::xml_upload::{self, Checksum};
+use super::transport::{Call, Confirmation, Transport};
+use super::xml_upload;
 use crate::credentials::GcsAccount;
+use crate::exclusions::ExcludeTag;
 use crate::{ErrorKind, Listed};
 
 #[derive(Debug)]
@@ -61,12 +63,16 @@ struct IncompleteUpload {
 
 impl From<Resource> for Listed {
     fn from(it: Resource) -> Self {
+        let exclude_tag = match it.metadata.get(EXCLUDE) {
+            Some(value) if value == "true" => ExcludeTag::Present,
+            Some(_) | None => ExcludeTag::Absent,
+        };
         Self {
             key: it.name,
             bytes: it.size.and_then(|it| it.parse().ok()),
             uploaded: it.time_created,
             immutable_until: it.retention_expiration_time,
-            may_be_excluded: it.metadata.get(EXCLUDE).is_some_and(|it| it == "true"),
+            exclude_tag,
         }
     }
 }
@@ -137,7 +143,13 @@ impl Protocol for Gcs {
             self.http.container,
             encode(key)
         );
-        Call::new(Method::POST, url).body(content)
+
+        // A server that verifies the header stores no damaged object. Any other server reports what it has stored.
+        let digest = Checksum::Md5.base64(&content);
+        Call::new(Method::POST, url)
+            .header("x-goog-hash", format!("md5={digest}"))
+            .body(content)
+            .confirmed_by(Confirmation::Md5Hash(digest))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Listed>, ErrorKind> {
@@ -210,9 +222,5 @@ impl Protocol for Gcs {
         } else {
             Versioning::Disabled
         })
-    }
-
-    async fn is_excluded(&self, key: &str) -> Result<bool, ErrorKind> {
-        Ok(self.head(key).await?.may_be_excluded)
     }
 }

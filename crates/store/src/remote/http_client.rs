@@ -3,15 +3,23 @@
 //! Requests and responses are buffered in memory, as they are no larger than an upload part or a requested range. A
 //! dropped connection therefore repeats one part, not the entire object.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use druid_common::web::certificates::{self, certificates};
+use futures_util::stream;
 use http::{Request, Response};
+use http_body::Frame;
+use http_body_util::StreamBody;
 use rustls_platform_verifier::Verifier;
 
 use crate::ErrorKind;
 use crate::site::{Account, SiteError};
+use crate::watchdog::Watchdog;
+
+/// The amount of data that counts as progress. A server that sends single bytes must not keep a request alive.
+const PROGRESS_BYTES: usize = 32 << 10;
 
 pub(super) fn build(account: &Account) -> Result<reqwest::Client, SiteError> {
     let mut client = reqwest::Client::builder()
@@ -48,11 +56,12 @@ fn trusting(pem: &str) -> Result<rustls::ClientConfig, SiteError> {
         .with_no_client_auth())
 }
 
-/// Sends a request once, and reads a response of up to `limit` bytes.
+/// Sends a request once, and reads a response of up to `limit` bytes. Reports the progress of both to `watchdog`.
 pub(super) async fn exchange(
     client: &reqwest::Client,
     request: Request<Bytes>,
     limit: u64,
+    watchdog: &Watchdog,
 ) -> Result<Response<Bytes>, ErrorKind> {
     let host = request.uri().host().unwrap_or_default().to_owned();
     // The URL may contain a signature.
@@ -60,10 +69,13 @@ pub(super) async fn exchange(
         why: format!("{host}: {}", causes(&error.without_url())),
         tries: 1,
     };
+
+    let request = request.map(|content| reporting_body(content, watchdog.clone()));
     let mut received = client
         .execute(request.try_into().map_err(failed)?)
         .await
         .map_err(failed)?;
+
     let capacity = received.content_length().unwrap_or(0).min(limit);
     let mut body = Vec::with_capacity(usize::try_from(capacity).unwrap_or(0));
     while let Some(piece) = received.chunk().await.map_err(failed)? {
@@ -72,9 +84,31 @@ pub(super) async fn exchange(
                 "the response exceeds {limit} bytes"
             )));
         }
+        let steps_before = body.len() / PROGRESS_BYTES;
         body.extend_from_slice(&piece);
+        if body.len() / PROGRESS_BYTES > steps_before {
+            watchdog.report_progress();
+        }
     }
     Ok(Response::from(received).map(|_| body.into()))
+}
+
+/// Returns a body that reports progress whenever the connection takes a piece of it.
+fn reporting_body(mut content: Bytes, watchdog: Watchdog) -> reqwest::Body {
+    // Only this kind of body has a known length, which a request without `Content-Length` needs.
+    if content.len() <= PROGRESS_BYTES {
+        return content.into();
+    }
+
+    let pieces = std::iter::from_fn(move || {
+        if content.is_empty() {
+            return None;
+        }
+        watchdog.report_progress();
+        let piece = content.split_to(content.len().min(PROGRESS_BYTES));
+        Some(Ok::<_, Infallible>(Frame::data(piece)))
+    });
+    reqwest::Body::wrap(StreamBody::new(stream::iter(pieces)))
 }
 
 /// Formats an error and its causes.

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use http::header::AUTHORIZATION;
+use http::request::Parts;
 use reqsign_core::time::Timestamp;
-use reqsign_core::{Context, ProvideCredential};
+use reqsign_core::{Context, ProvideCredential, ProvideCredentialChain, SignRequest};
 use serde::Deserialize;
 use serde_json::json;
 use {
@@ -16,6 +18,7 @@ use {
 
 use super::keystone::{Keystone, TokenSigner};
 use super::login::{Login, Sources};
+use super::s3::is_directory_bucket;
 use crate::credentials::{AbsAccount, AbsLogin, GcsLogin, OssAccount, S3Account, S3Login};
 use crate::site::{Account, Site, SiteError};
 
@@ -25,7 +28,7 @@ const SELF_SIGNED_LIFETIME: Duration = Duration::from_hours(1);
 /// Returns `None` for an emulator.
 pub(super) fn login(site: &Site, sources: Sources) -> Result<Option<Box<dyn Login>>, SiteError> {
     Ok(Some(match &site.account {
-        Account::S3(it) => of_aws(it, sources),
+        Account::S3(it) => of_aws(site, it, sources),
         Account::Abs(it) => of_azure(it, sources),
         Account::Oss(it) => of_alibaba(it, &site.container, sources),
         Account::Swift(it) => sources.login(Keystone(it.clone()), TokenSigner),
@@ -33,33 +36,52 @@ pub(super) fn login(site: &Site, sources: Sources) -> Result<Option<Box<dyn Logi
     }))
 }
 
-fn of_aws(account: &S3Account, sources: Sources) -> Box<dyn Login> {
+fn of_aws(site: &Site, account: &S3Account, sources: Sources) -> Box<dyn Login> {
+    let (credentials, region) = (aws_credentials(account), &account.region);
+    if !is_directory_bucket(site, account) {
+        return sources.login(credentials, aws::RequestSigner::new("s3", region));
+    }
+
+    // A directory bucket accepts only the credentials of a session. A read-only session suffices for a restore.
+    let session = aws::S3ExpressSessionProvider::new(&site.container, credentials)
+        .with_region(region)
+        .with_grant(aws::S3ExpressSessionGrant::maximum_allowed());
+    sources.login(session, aws::RequestSigner::new("s3express", region))
+}
+
+fn aws_credentials(account: &S3Account) -> ProvideCredentialChain<aws::Credential> {
     use aws::AssumeRoleWithWebIdentityCredentialProvider as WebIdentity;
 
-    let signer = aws::RequestSigner::new("s3", &account.region);
     // Sovereign partitions have no global STS endpoint.
     let regional = |it: WebIdentity| {
         it.with_region(account.region.clone())
             .with_regional_sts_endpoint()
     };
+    let sources = ProvideCredentialChain::new();
     match &account.login {
-        S3Login::Key { id, secret } => sources.login(
-            aws::StaticCredentialProvider::new(id, secret.reveal()),
-            signer,
-        ),
-        S3Login::WebIdentity { role, token_file } => sources.login(
-            regional(WebIdentity::with_config(role.clone(), token_file.clone())),
-            signer,
-        ),
+        S3Login::Key {
+            id,
+            secret,
+            session_token,
+        } => {
+            let key = aws::StaticCredentialProvider::new(id, secret.reveal());
+            sources.push(match session_token {
+                Some(token) => key.with_session_token(token.reveal()),
+                None => key,
+            })
+        }
+        S3Login::WebIdentity { role, token_file } => {
+            let identity = WebIdentity::with_config(role.clone(), token_file.clone());
+            sources.push(regional(identity))
+        }
         S3Login::Usual { machine } => {
             let chain = aws::DefaultCredentialProvider::builder()
                 .web_identity(regional(WebIdentity::new()));
             let chain = if *machine { chain } else { chain.no_imds() };
             // A profile with a role that reqsign cannot assume ends its default chain.
-            let chain = reqsign_core::ProvideCredentialChain::new()
+            sources
                 .push(chain.build())
-                .push(regional(WebIdentity::new()));
-            sources.login(chain, signer)
+                .push(regional(WebIdentity::new()))
         }
     }
 }
@@ -91,8 +113,37 @@ fn of_alibaba(account: &OssAccount, bucket: &str, sources: Sources) -> Box<dyn L
     };
     sources.login(
         oss::StaticCredentialProvider::new(&account.id, account.secret.reveal()),
-        signer,
+        OssSigner(signer),
     )
+}
+
+/// Writes the `Authorization` header as Alibaba's SDKs do. reqsign adds an empty `AdditionalHeaders` field, which OSS
+/// rejects with the error 0002-00000209. The signature does not cover the form of the header.
+#[derive(Debug)]
+struct OssSigner(oss::RequestSigner);
+
+impl SignRequest for OssSigner {
+    type Credential = oss::Credential;
+
+    async fn sign_request(
+        &self,
+        context: &Context,
+        request: &mut Parts,
+        credential: Option<&Self::Credential>,
+        expires_in: Option<Duration>,
+    ) -> reqsign_core::Result<()> {
+        self.0
+            .sign_request(context, request, credential, expires_in)
+            .await?;
+
+        if let Some(header) = request.headers.get_mut(AUTHORIZATION) {
+            let fields = header.to_str()?.split(", ");
+            let fields: Vec<_> = fields.filter(|it| *it != "AdditionalHeaders=").collect();
+            *header = fields.join(",").parse()?;
+            header.set_sensitive(true);
+        }
+        Ok(())
+    }
 }
 
 fn of_google(login: &GcsLogin, sources: Sources) -> Result<Option<Box<dyn Login>>, SiteError> {

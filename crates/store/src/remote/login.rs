@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use druid_common::{clock, text};
@@ -16,6 +17,7 @@ use reqsign_crypto_rustcrypto::RustCryptoProvider;
 use super::{error_responses, http_client, redact};
 use crate::ErrorKind;
 use crate::credentials::Env;
+use crate::watchdog::Watchdog;
 
 const MAX_RESPONSE_BYTES: u64 = 4 << 20;
 
@@ -146,7 +148,11 @@ impl HttpSend for Recorder {
         let mut secrets = redact::credentials(request.uri(), request.headers());
         secrets.extend(redact::login_secrets(request.body()));
         let host = request.uri().host().unwrap_or_default().to_owned();
-        let kind = match http_client::exchange(&self.0, request, MAX_RESPONSE_BYTES).await {
+
+        // A login is small, so it must finish within the timeout of the request that needs it.
+        let unwatched = Watchdog::new(Duration::MAX);
+        let response = http_client::exchange(&self.0, request, MAX_RESPONSE_BYTES, &unwatched);
+        let kind = match response.await {
             Ok(response) if response.status().is_success() => return Ok(response),
             Ok(response) => error_responses::classify_login(
                 &response.map(|it| redact::without(&secrets, &it)),

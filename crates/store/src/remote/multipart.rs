@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::protocol::{MultipartUpload, Protocol};
+use super::transport::Call;
 use crate::parts::Plan;
 use crate::{Body, ErrorKind, Piece};
 
@@ -54,19 +55,22 @@ async fn send<P: Protocol>(
 ) -> Result<(), ErrorKind> {
     let mut content = parts.next().await?;
     if parts.pieces.is_none() {
-        return protocol
-            .http()
-            .send(protocol.put(&key, content))
-            .await
-            .map(drop);
+        let call = protocol.put(&key, content.clone());
+        return publish(protocol.as_ref(), call, &key, parts.bytes, &content).await;
     }
+
     let upload = Arc::new(MultipartUpload {
         id: protocol.begin(&key).await?,
         key,
     });
     *to_abort = Some(Arc::clone(&upload));
+
     let (mut in_flight, mut entries) = (JoinSet::new(), BTreeMap::new());
+    let mut last_part = Bytes::new();
     while !content.is_empty() {
+        if parts.pieces.is_none() {
+            last_part = content.clone();
+        }
         let (protocol, upload, number) = (Arc::clone(protocol), Arc::clone(&upload), parts.count);
         in_flight.spawn(async move { (number, protocol.put_part(&upload, number, content).await) });
         content = parts.next().await?;
@@ -77,22 +81,55 @@ async fn send<P: Protocol>(
             entries.insert(number, entry?);
         }
     }
+
     // From here on, the object may exist whatever the result is. Garbage collection deletes the parts if it does not.
     to_abort.take_if(|_| P::REFERENCES_PARTS);
     let entries: Vec<_> = entries.into_values().collect();
-    match protocol
-        .http()
-        .send(protocol.complete(&upload, &entries))
-        .await
-    {
-        // If the response to an earlier attempt was lost, the upload no longer exists because it has completed.
-        Err(ErrorKind::NotFound)
-            if protocol.head(&upload.key).await?.bytes == Some(parts.bytes) =>
-        {
-            Ok(())
-        }
-        result => result.map(drop),
+    let call = protocol.complete(&upload, &entries).long_running();
+    publish(
+        protocol.as_ref(),
+        call,
+        &upload.key,
+        parts.bytes,
+        &last_part,
+    )
+    .await
+}
+
+/// Sends the request that makes the object visible.
+///
+/// If the response to an attempt is lost, the object may be stored although the retry is refused: the multipart upload no
+/// longer exists, or a lock or a missing permission forbids an overwrite.
+async fn publish<P: Protocol>(
+    protocol: &P,
+    call: Call,
+    key: &str,
+    size: u64,
+    last_part: &Bytes,
+) -> Result<(), ErrorKind> {
+    let Err(refusal) = protocol.http().send(call).await else {
+        return Ok(());
+    };
+
+    let may_be_stored = matches!(
+        refusal,
+        ErrorKind::NotFound | ErrorKind::Immutable(_) | ErrorKind::Denied(_)
+    );
+    if may_be_stored && is_stored(protocol, key, size, last_part).await {
+        return Ok(());
     }
+    Err(refusal)
+}
+
+/// Compares the size and the last part. That identifies a snapshot, because each format ends with a checksum of its content.
+async fn is_stored<P: Protocol>(protocol: &P, key: &str, size: u64, last_part: &Bytes) -> bool {
+    let object = protocol.head(key).await;
+    if !object.is_ok_and(|object| object.bytes == Some(size)) {
+        return false;
+    }
+
+    let end = size - last_part.len() as u64..size;
+    protocol.get(key, end).await.as_ref() == Ok(last_part)
 }
 
 /// Cuts a body into parts.

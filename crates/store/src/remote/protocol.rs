@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fmt::{Debug, Display};
+use std::ops::Range;
 
 use bytes::Bytes;
 use druid_backup_core::versions::Versioning;
 use druid_util::lines::excerpt;
-use http::Method;
+use http::header::CONTENT_RANGE;
+use http::{Method, StatusCode};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -57,7 +59,28 @@ pub(super) trait Protocol: Debug + Send + Sync + 'static {
         Call::new(method, self.url(key))
     }
 
-    /// Returns the request that stores an object of one part.
+    /// See [`crate::Store::get`].
+    fn get(&self, key: &str, range: Range<u64>) -> impl Operation<Bytes> {
+        async move {
+            if range.is_empty() {
+                return Ok(Bytes::new());
+            }
+
+            let call = self.read(Method::GET, key).range(&range);
+            let (head, body) = self.http().send(call).await?.into_parts();
+            let offset = |at: u64| usize::try_from(at).unwrap_or(usize::MAX).min(body.len());
+            Ok(match head.status {
+                StatusCode::RANGE_NOT_SATISFIABLE => Bytes::new(),
+                // The server has ignored the range.
+                StatusCode::OK if !head.headers.contains_key(CONTENT_RANGE) => {
+                    body.slice(offset(range.start)..offset(range.end))
+                }
+                _ => body,
+            })
+        }
+    }
+
+    /// Returns the request that stores an object of one part, with its checksum.
     fn put(&self, key: &str, content: Bytes) -> Call;
 
     fn list(&self, prefix: &str) -> impl Operation<Vec<Listed>>;
@@ -66,7 +89,7 @@ pub(super) trait Protocol: Debug + Send + Sync + 'static {
 
     fn begin(&self, key: &str) -> impl Operation<Self::UploadId>;
 
-    /// Stores a part, and returns its entry for [`Self::complete`]. Numbers start at 1.
+    /// Stores a part with its checksum, and returns its entry for [`Self::complete`]. Numbers start at 1.
     fn put_part(
         &self,
         upload: &MultipartUpload<Self::UploadId>,
@@ -128,6 +151,11 @@ pub(super) trait Protocol: Debug + Send + Sync + 'static {
         None
     }
 
+    /// Returns the error for a listing that the server answers with "not found".
+    fn missing_bucket(&self) -> ErrorKind {
+        ErrorKind::NoContainer(self.http().container.clone())
+    }
+
     /// Returns the advice to append if the endpoint is unreachable.
     fn endpoint_hint(&self) -> &'static str {
         ""
@@ -171,8 +199,23 @@ fn invalid_listing(error: impl Display) -> ErrorKind {
     ErrorKind::NoListing(excerpt(&error.to_string(), 80))
 }
 
-/// Returns whether a tag set of S3 or Azure has the exclude tag.
-pub(super) fn has_exclude_tag(xml: &[u8]) -> bool {
+/// Requests the tag set of an object in S3 or Azure, for which the credentials need `permission`.
+pub(super) async fn read_exclude_tag(
+    http: &Transport,
+    call: Call,
+    permission: &'static str,
+) -> Result<bool, ErrorKind> {
+    match http.send(call).await {
+        Ok(response) => Ok(has_exclude_tag(response.body())),
+        Err(ErrorKind::NotFound | ErrorKind::Unsupported(_)) => Ok(false),
+        Err(ErrorKind::Denied(why) | ErrorKind::Rejected(why)) => {
+            Err(ErrorKind::TagsUnreadable { why, permission })
+        }
+        Err(kind) => Err(kind),
+    }
+}
+
+fn has_exclude_tag(xml: &[u8]) -> bool {
     let is_it =
         |tag: &str| ["Key", "Value"].map(|it| element(tag.as_bytes(), it)) == [EXCLUDE, "true"];
     String::from_utf8_lossy(xml)

@@ -8,8 +8,9 @@ use http::{HeaderMap, Uri};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-const HEADERS: [&str; 4] = [
+const HEADERS: [&str; 5] = [
     "authorization",
+    "x-amz-s3session-token",
     "x-amz-security-token",
     "x-amz-server-side-encryption-customer-key",
     "x-auth-token",

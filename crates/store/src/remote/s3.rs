@@ -2,6 +2,8 @@
 //!
 //! Buckets are listed with versions. Reads and deletions address the oldest version: see
 //! [`druid_backup_core::versions`]. If the server or the permissions do not allow that, the current objects are used.
+//!
+//! A directory bucket has its own endpoint and login, no versions and no MD5, and lists only whole directories.
 
 mod address;
 mod listing;
@@ -16,59 +18,71 @@ use druid_backup_core::versions::Versioning;
 use http::Method;
 
 use self::address::Address;
+pub(super) use self::address::is_directory_bucket;
 use self::versions::Versions;
-use super::protocol::{MultipartUpload, Protocol, encode, encode_path, has_exclude_tag};
+use super::checksum::Checksum;
+use super::protocol::{MultipartUpload, Protocol, encode, encode_path, read_exclude_tag};
 use super::transport::{Call, Transport};
-use super::xml_upload::{self, Checksum};
+use super::xml_upload;
 use crate::credentials::{OssAccount, S3Account, SseKey};
-use crate::site::Site;
+use crate::site::{Site, SiteError};
 use crate::{ErrorKind, Listed};
 
 #[derive(Debug)]
 pub(super) struct S3 {
     http: Transport,
     address: Address,
-    checksum: Checksum,
+    dialect: Dialect,
     customer_key: Option<SseKey>,
     kms_key: Option<String>,
     versions: Versions,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Dialect {
+    GeneralPurpose,
+    DirectoryBucket,
     /// As in etcd-backup-restore, OSS is used without versions and tags.
-    is_alibaba: bool,
+    Alibaba,
 }
 
 impl S3 {
-    pub(super) fn new(http: Transport, site: &Site, account: &S3Account) -> Self {
-        let endpoint = site.endpoint.as_deref().or(account.endpoint.as_deref());
-        Self {
+    pub(super) fn new(
+        http: Transport,
+        site: &Site,
+        account: &S3Account,
+    ) -> Result<Self, SiteError> {
+        let (dialect, address) = if is_directory_bucket(site, account) {
+            let address = Address::of_directory_bucket(&site.container, &account.region)?;
+            (Dialect::DirectoryBucket, address)
+        } else {
+            (Dialect::GeneralPurpose, Address::of_s3(site, account))
+        };
+        Ok(Self {
             http,
-            address: Address::of_s3(
-                &site.container,
-                &account.region,
-                endpoint,
-                account.path_style,
-            ),
-            checksum: if account.checksums {
-                Checksum::Crc32c
-            } else {
-                Checksum::Md5
-            },
+            address,
+            dialect,
             customer_key: account.sse.clone(),
             kms_key: account.kms_key.clone(),
             versions: Versions::default(),
-            is_alibaba: false,
-        }
+        })
     }
 
     pub(super) fn of_alibaba(http: Transport, account: &OssAccount) -> Self {
-        let without_path: Vec<_> = account.endpoint.split('/').take(3).collect();
         Self {
-            address: Address::new(&without_path.join("/"), &http.container, true),
+            address: Address::of_alibaba(&http.container, &account.endpoint),
             http,
-            checksum: Checksum::Md5,
+            dialect: Dialect::Alibaba,
             customer_key: None,
             kms_key: None,
             versions: Versions::default(),
-            is_alibaba: true,
+        }
+    }
+
+    fn checksum(&self) -> Checksum {
+        match self.dialect {
+            Dialect::GeneralPurpose | Dialect::Alibaba => Checksum::Md5,
+            Dialect::DirectoryBucket => Checksum::Crc32c,
         }
     }
 
@@ -88,7 +102,7 @@ impl S3 {
         )
         .header(
             "x-amz-server-side-encryption-customer-key-md5",
-            Checksum::Md5.of(key.bytes()).1,
+            Checksum::Md5.base64(key.bytes()),
         )
     }
 
@@ -140,7 +154,7 @@ impl Protocol for S3 {
 
     fn read(&self, method: Method, key: &str) -> Call {
         let call = self.transfer(method, key);
-        if self.is_alibaba {
+        if self.dialect == Dialect::Alibaba {
             // OSS otherwise ignores a range that extends past the end of the object.
             return call.header("x-oss-range-behavior", "standard");
         }
@@ -148,15 +162,18 @@ impl Protocol for S3 {
     }
 
     fn put(&self, key: &str, content: Bytes) -> Call {
-        let (name, digest) = self.checksum.of(&content);
-        self.create(Method::PUT, key)
-            .header(name, digest)
-            .body(content)
+        self.checksum()
+            .attach(self.create(Method::PUT, key), content)
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Listed>, ErrorKind> {
+        let prefix = match self.dialect {
+            // The caller drops the objects that the shorter prefix adds.
+            Dialect::DirectoryBucket => prefix.trim_end_matches(|it| it != '/'),
+            Dialect::GeneralPurpose | Dialect::Alibaba => prefix,
+        };
         let current = listing::current(&self.http, &self.address.bucket, prefix);
-        if self.is_alibaba || !self.versions.may_be_listed(Instant::now()) {
+        if self.dialect != Dialect::GeneralPurpose || !self.versions.may_be_listed(Instant::now()) {
             return current.await;
         }
         if let Ok(listed) = self.list_versions(prefix).await? {
@@ -194,7 +211,7 @@ impl Protocol for S3 {
     }
 
     async fn begin(&self, key: &str) -> Result<String, ErrorKind> {
-        xml_upload::begin(&self.http, self.create(Method::POST, key), self.checksum).await
+        xml_upload::begin(&self.http, self.create(Method::POST, key), self.checksum()).await
     }
 
     async fn put_part(
@@ -204,7 +221,7 @@ impl Protocol for S3 {
         content: Bytes,
     ) -> Result<String, ErrorKind> {
         let call = self.transfer(Method::PUT, &upload.key).query(&upload.id);
-        xml_upload::put_part(&self.http, call, self.checksum, number, content).await
+        xml_upload::put_part(&self.http, call, self.checksum(), number, content).await
     }
 
     fn complete(&self, upload: &MultipartUpload<String>, entries: &[String]) -> Call {
@@ -232,11 +249,22 @@ impl Protocol for S3 {
             Call::new(Method::GET, self.url(key)).query("tagging"),
             Some(id),
         );
-        Ok(has_exclude_tag(self.http.send(call).await?.body()))
+        read_exclude_tag(&self.http, call, "s3:GetObjectVersionTagging").await
     }
 
     fn list_buckets(&self) -> Option<Call> {
-        (!self.is_alibaba).then(|| Call::new(Method::GET, format!("{}/", self.address.service)))
+        let service = self.address.service.as_ref()?;
+        Some(Call::new(Method::GET, format!("{service}/")))
+    }
+
+    fn missing_bucket(&self) -> ErrorKind {
+        let missing = ErrorKind::NoContainer(self.http.container.clone());
+        if self.address.names_bucket_twice {
+            return ErrorKind::Other(format!(
+                "{missing}; if the endpoint's host name contains the bucket, remove the bucket from it"
+            ));
+        }
+        missing
     }
 
     fn endpoint_hint(&self) -> &'static str {

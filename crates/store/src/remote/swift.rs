@@ -3,28 +3,35 @@
 //! The segments are `KEY/NUMBER`, as with etcd-backup-restore, so deleting the prefix deletes them, and garbage collection
 //! finds those of a killed upload. The manifests of earlier releases reference `.segments/` at the root of the container.
 
+mod listing;
+
 use bytes::Bytes;
-use http::{Method, StatusCode};
+use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
+use self::listing::ManifestSizes;
+use super::checksum::md5_hex;
 use super::http_client::header;
 use super::keystone::PLACEHOLDER;
-use super::protocol::{MultipartUpload, Protocol, encode, encode_path, json_page, paginate};
+use super::protocol::{MultipartUpload, Protocol, encode, encode_path};
 use super::transport::{Call, Transport};
 use crate::timeouts::random_number;
 use crate::{ErrorKind, Listed};
 
 #[derive(Debug)]
-pub(super) struct Swift(pub(super) Transport);
+pub(super) struct Swift {
+    http: Transport,
+    manifest_sizes: ManifestSizes,
+}
 
-#[derive(Deserialize)]
-struct Entry {
-    name: String,
-    bytes: u64,
-    /// In UTC. Only Ceph appends the `Z`.
-    #[serde(default)]
-    last_modified: String,
+impl Swift {
+    pub(super) fn new(http: Transport) -> Self {
+        Self {
+            http,
+            manifest_sizes: ManifestSizes::default(),
+        }
+    }
 }
 
 fn segment(upload: &MultipartUpload<u64>, number: u32) -> String {
@@ -38,55 +45,40 @@ impl Protocol for Swift {
     const REFERENCES_PARTS: bool = true;
 
     fn http(&self) -> &Transport {
-        &self.0
+        &self.http
     }
 
     fn url(&self, key: &str) -> String {
         format!(
             "{PLACEHOLDER}/{}/{}",
-            encode(&self.0.container),
+            encode(&self.http.container),
             encode_path(key)
         )
     }
 
     fn put(&self, key: &str, content: Bytes) -> Call {
-        Call::new(Method::PUT, self.url(key)).body(content)
+        Call::new(Method::PUT, self.url(key))
+            .header("etag", md5_hex(&content))
+            .body(content)
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Listed>, ErrorKind> {
-        let (first, mut all) = (self.read(Method::GET, "").query("format=json"), Vec::new());
-        let pages = paginate(&self.0, first, prefix, |response| {
-            if response.status() == StatusCode::NO_CONTENT {
-                return Ok(None);
-            }
-            let page: Vec<Entry> = json_page(response.body())?;
-            let cursor = page.last().map(|it| format!("marker={}", encode(&it.name)));
-            all.extend(page.into_iter().map(|it| {
-                let uploaded = format!("{}Z", it.last_modified.trim_end_matches('Z'));
-                // The manifests of etcd-backup-restore are listed as empty.
-                Listed::new(
-                    it.name,
-                    Some(it.bytes).filter(|it| *it > 0),
-                    uploaded.parse().ok(),
-                )
-            }));
-            Ok(cursor)
-        });
-        pages.await.map(|()| all)
+        listing::list(self, prefix).await
     }
 
     /// A plain deletion would leave the segments, and `multipart-manifest=delete` does not delete an ordinary object.
     async fn delete(&self, key: &str) -> Result<(), ErrorKind> {
-        let found = self.0.send(self.read(Method::HEAD, key)).await?;
+        let found = self.http.send(self.read(Method::HEAD, key)).await?;
         let call = Call::new(Method::DELETE, self.url(key));
         if header(&found, "x-static-large-object").is_some_and(|it| it.eq_ignore_ascii_case("true"))
         {
             let call = call
                 .query("multipart-manifest=delete")
-                .header("accept", "application/json");
-            return outcome(self.0.send(call).await?.body());
+                .header("accept", "application/json")
+                .long_running();
+            return outcome(self.http.send(call).await?.body());
         }
-        self.0.send(call).await.map(drop)
+        self.http.send(call).await.map(drop)
     }
 
     async fn begin(&self, _: &str) -> Result<u64, ErrorKind> {
@@ -101,23 +93,25 @@ impl Protocol for Swift {
         content: Bytes,
     ) -> Result<String, ErrorKind> {
         let (key, bytes) = (segment(upload, number), content.len());
-        let response = self.0.send(self.put(&key, content)).await?;
+        let response = self.http.send(self.put(&key, content)).await?;
         let (path, etag) = (
-            format!("/{}/{key}", self.0.container),
+            format!("/{}/{key}", self.http.container),
             header(&response, "etag").map(|it| it.trim_matches('"')),
         );
         Ok(json!({ "path": path, "etag": etag, "size_bytes": bytes }).to_string())
     }
 
     fn complete(&self, upload: &MultipartUpload<u64>, entries: &[String]) -> Call {
-        self.put(&upload.key, format!("[{}]", entries.join(",")).into())
+        // The request has no `ETag`, which has another meaning for a manifest. Swift verifies that of each entry.
+        Call::new(Method::PUT, self.url(&upload.key))
             .query("multipart-manifest=put")
+            .body(format!("[{}]", entries.join(",")))
     }
 
     async fn abort(&self, upload: &MultipartUpload<u64>, parts: u32) -> Result<(), ErrorKind> {
         for number in 1..=parts {
             match self
-                .0
+                .http
                 .send(Call::new(
                     Method::DELETE,
                     self.url(&segment(upload, number)),

@@ -1,4 +1,4 @@
-//! Signs the requests to a store, applies a timeout to each attempt, and retries transient failures.
+//! Signs the requests to a store, cancels each attempt that makes no progress, and retries transient failures.
 
 use std::fmt::{self, Debug};
 use std::ops::Range;
@@ -8,15 +8,21 @@ use bytes::Bytes;
 use druid_common::clock;
 use http::header::{CONTENT_LENGTH, HOST};
 use http::{Method, Request, Response};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::login::Login;
 use super::{error_responses, http_client, redact};
 use crate::ErrorKind;
 use crate::timeouts::{Retries, Timeouts};
+use crate::watchdog::Watchdog;
 
-/// A transfer that is slower than this times out. The parts of an upload share the bandwidth.
-const MIN_BYTES_PER_SECOND: u64 = 64 << 10;
+/// The kernel and proxies buffer an upload, and its progress is invisible from then on. The timeout lets the whole body
+/// leave those buffers at this rate.
+const MIN_BUFFERED_BYTES_PER_SECOND: u64 = 64 << 10;
+
+/// AWS and Google document that the completion of a multipart upload can take several minutes. Swift visits every segment
+/// when it stores or deletes a manifest. With the default timeouts, this factor allows eight minutes.
+const LONG_RUNNING_FACTOR: u32 = 16;
 
 /// Limit for a response unless a larger range was requested. A listing page is smaller than 8 MiB.
 const MAX_RESPONSE_BYTES: u64 = 16 << 20;
@@ -29,8 +35,41 @@ pub(super) struct Call {
     headers: Vec<(&'static str, String)>,
     body: Bytes,
     range_bytes: u64,
-    /// Text that a complete response contains.
-    pub(super) confirmation: Option<&'static str>,
+    is_long_running: bool,
+    confirmation: Option<Confirmation>,
+}
+
+/// What a response must contain, in addition to a successful status.
+#[derive(Clone)]
+pub(super) enum Confirmation {
+    /// Text that only a complete response has.
+    Text(&'static str),
+    /// The `md5Hash` of a GCS object, unless the server omits the field.
+    Md5Hash(String),
+}
+
+impl Confirmation {
+    /// Fails with a transient error, so that the request is retried.
+    fn check(&self, body: &[u8]) -> Result<(), ErrorKind> {
+        let why = match self {
+            Self::Text(text) if !String::from_utf8_lossy(body).contains(text) => {
+                "truncated response"
+            }
+            Self::Md5Hash(sent) if md5_hash(body).is_some_and(|stored| stored != *sent) => {
+                "the checksum of the stored object differs from the upload"
+            }
+            Self::Text(_) | Self::Md5Hash(_) => return Ok(()),
+        };
+        Err(ErrorKind::Unavailable {
+            why: why.to_owned(),
+            tries: 1,
+        })
+    }
+}
+
+fn md5_hash(resource: &[u8]) -> Option<String> {
+    let resource: serde_json::Value = serde_json::from_slice(resource).ok()?;
+    Some(resource.get("md5Hash")?.as_str()?.to_owned())
 }
 
 impl Call {
@@ -41,6 +80,7 @@ impl Call {
             headers: Vec::new(),
             body: Bytes::new(),
             range_bytes: 0,
+            is_long_running: false,
             confirmation: None,
         }
     }
@@ -68,6 +108,30 @@ impl Call {
     pub(super) fn range(mut self, range: &Range<u64>) -> Self {
         self.range_bytes = range.end - range.start;
         self.header("range", format!("bytes={}-{}", range.start, range.end - 1))
+    }
+
+    /// Marks a request whose duration grows with the size of the object, although it transfers little.
+    pub(super) fn long_running(self) -> Self {
+        Self {
+            is_long_running: true,
+            ..self
+        }
+    }
+
+    pub(super) fn confirmed_by(self, confirmation: Confirmation) -> Self {
+        Self {
+            confirmation: Some(confirmation),
+            ..self
+        }
+    }
+
+    /// Returns how long an attempt may make no progress.
+    fn stall_limit(&self, timeouts: Timeouts) -> Duration {
+        if self.is_long_running {
+            return timeouts.deadline * LONG_RUNNING_FACTOR;
+        }
+        let buffered_seconds = self.body.len() as u64 / MIN_BUFFERED_BYTES_PER_SECOND;
+        timeouts.deadline + Duration::from_secs(buffered_seconds)
     }
 
     fn head(&self) -> Result<http::request::Parts, ErrorKind> {
@@ -114,17 +178,13 @@ impl Transport {
         login: Option<&dyn Login>,
         call: Call,
     ) -> Result<Response<Bytes>, ErrorKind> {
-        let bytes = call.range_bytes.saturating_add(call.body.len() as u64);
-        let limit = self.timeouts.deadline + Duration::from_secs(bytes / MIN_BYTES_PER_SECOND);
+        let watchdog = Watchdog::new(call.stall_limit(self.timeouts));
         let mut retries = Retries::new(self.timeouts);
         loop {
-            let kind = match timeout(limit, Box::pin(self.attempt(login, &call))).await {
+            let attempt = Box::pin(self.attempt(login, &call, &watchdog));
+            let kind = match watchdog.run(attempt).await {
                 Ok(Ok(response)) => return Ok(response),
-                Ok(Err(kind)) => kind,
-                Err(_) => ErrorKind::TimedOut {
-                    seconds: limit.as_secs(),
-                    tries: 1,
-                },
+                Ok(Err(kind)) | Err(kind) => kind,
             };
             tracing::debug!(method = %call.method, container = self.container, why = %kind, "backup store request failed");
             sleep(retries.pause(kind)?).await;
@@ -136,6 +196,7 @@ impl Transport {
         &self,
         login: Option<&dyn Login>,
         call: &Call,
+        watchdog: &Watchdog,
     ) -> Result<Response<Bytes>, ErrorKind> {
         let mut rejected = None;
         loop {
@@ -152,19 +213,14 @@ impl Transport {
                 &self.client,
                 request,
                 call.range_bytes.max(MAX_RESPONSE_BYTES),
+                watchdog,
             )
             .await?;
             let is_past_end = call.range_bytes > 0
                 && response.status() == http::StatusCode::RANGE_NOT_SATISFIABLE;
             if is_past_end || !error_responses::is_failure(&response, &call.method) {
-                if call
-                    .confirmation
-                    .is_some_and(|it| !String::from_utf8_lossy(response.body()).contains(it))
-                {
-                    return Err(ErrorKind::Unavailable {
-                        why: "truncated response".to_owned(),
-                        tries: 1,
-                    });
+                if let Some(confirmation) = &call.confirmation {
+                    confirmation.check(response.body())?;
                 }
                 return Ok(response);
             }

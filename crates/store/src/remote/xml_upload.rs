@@ -1,36 +1,13 @@
 //! The multipart upload of S3, which OSS and GCS implement too. Each `call` addresses the object.
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use md5::{Digest as _, Md5};
 use quick_xml::escape::{partial_escape, unescape};
 
+use super::checksum::Checksum;
 use super::http_client::{element, header};
 use super::protocol::encode;
-use super::transport::{Call, Transport};
+use super::transport::{Call, Confirmation, Transport};
 use crate::ErrorKind;
-
-/// Every upload has a checksum, because S3 object lock requires one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Checksum {
-    Crc32c,
-    /// Slower, but supported by every server.
-    Md5,
-}
-
-impl Checksum {
-    /// Returns the name and the value of the header.
-    pub(super) fn of(self, content: &[u8]) -> (&'static str, String) {
-        match self {
-            Self::Crc32c => (
-                "x-amz-checksum-crc32c",
-                BASE64_STANDARD.encode(crc32c::crc32c(content).to_be_bytes()),
-            ),
-            Self::Md5 => ("content-md5", BASE64_STANDARD.encode(Md5::digest(content))),
-        }
-    }
-}
 
 /// Returns the query parameter that identifies the new upload.
 pub(super) async fn begin(
@@ -56,10 +33,10 @@ pub(super) async fn put_part(
     number: u32,
     content: Bytes,
 ) -> Result<String, ErrorKind> {
-    let (name, digest) = checksum.of(&content);
+    let digest = checksum.base64(&content);
     let call = call
         .query(&format!("partNumber={number}"))
-        .header(name, &digest)
+        .header(checksum.header_name(), &digest)
         .body(content);
     let response = http.send(call).await?;
     let etag = header(&response, "etag")
@@ -74,11 +51,12 @@ pub(super) async fn put_part(
     ))
 }
 
-pub(super) fn complete(mut call: Call, entries: &[String]) -> Call {
-    call.confirmation = Some("CompleteMultipartUpload");
+pub(super) fn complete(call: Call, entries: &[String]) -> Call {
     let parts = format!(
         "<CompleteMultipartUpload>{}</CompleteMultipartUpload>",
         entries.concat()
     );
-    call.header("content-type", "application/xml").body(parts)
+    call.header("content-type", "application/xml")
+        .body(parts)
+        .confirmed_by(Confirmation::Text("CompleteMultipartUpload"))
 }

@@ -102,9 +102,10 @@ async fn denied_requests_are_not_retried() {
         assert!(matches!(error.kind, ErrorKind::Denied(_)), "{error}");
         assert!(!error.kind.is_transient());
     }
-    // The listing is repeated without versions, and the deletion is followed by a check for an object lock.
-    assert_eq!(proxy.count(|it| it.starts_with("HEAD")), 2);
-    assert_eq!(proxy.seen().len(), errors.len() + 2);
+    // The listing is repeated without versions. The upload is followed by a check whether the object is stored, and the
+    // deletion by a check for an object lock.
+    assert_eq!(proxy.count(|it| it.starts_with("HEAD")), 3);
+    assert_eq!(proxy.seen().len(), errors.len() + 3);
 }
 
 #[tokio::test]

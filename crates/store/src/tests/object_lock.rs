@@ -47,7 +47,7 @@ async fn locked_object_is_read_in_its_original_version() {
 
     let store = s3(&server, "p").store;
     for object in &mut before {
-        object.may_be_excluded = true;
+        object.exclude_tag = crate::exclusions::ExcludeTag::NotListed;
     }
     assert_eq!(list(&*store).await, before);
     for (key, seed) in [(OLD, 1), (NEW, 2)] {

@@ -2,6 +2,8 @@
 
 mod logins;
 mod policies;
+mod tags;
+mod transfers;
 
 use std::time::Duration;
 
@@ -27,6 +29,7 @@ trait OpenStore {
         files: &[(&str, &str)],
     ) -> Result<Location, OpenError>;
     fn s3(&self) -> Location;
+    fn azure(&self) -> Location;
 }
 
 impl OpenStore for Scripted {
@@ -59,6 +62,11 @@ impl OpenStore for Scripted {
             ..flags
         };
         flags.open_with(&env, timeouts)
+    }
+
+    fn azure(&self) -> Location {
+        let files = [("storageAccount", "a"), ("storageKey", "aw==")];
+        self.location(Provider::Abs, "AZURE_APPLICATION_CREDENTIALS", &files)
     }
 
     fn s3(&self) -> Location {
@@ -203,8 +211,6 @@ const KEY: &str = "p/v2/Full-00000000-00000010-1700000000.gz";
 const MARKED: &str = "p/v2/Full-00000000-00000020-1700000100.gz";
 const TAG: &str = "<TagSet><Tag><Key>a</Key><Value>true</Value></Tag>\
     <Tag><Key>x-etcd-snapshot-exclude</Key><Value>true</Value></Tag></TagSet>";
-
-/// Renders the listing entry of an object version.
 
 #[tokio::test]
 async fn known_versions_are_used_when_version_listing_is_denied() {

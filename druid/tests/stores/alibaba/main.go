@@ -84,7 +84,7 @@ func names(r *http.Request) (within, object string, ok bool) {
 	return within, object, within != "" && r.Host != service
 }
 
-// The code of an error, if the vendor's code would have signed this in another way.
+// Returns an error code unless the whole Authorization header equals the one that Alibaba's SDK computes.
 func wrong(r *http.Request, within, object string) string {
 	given := r.Header.Get("Authorization")
 	fourth := strings.HasPrefix(given, "OSS4-HMAC-SHA256 ")
@@ -111,7 +111,9 @@ func wrong(r *http.Request, within, object string) string {
 		signing.Product, signing.Region = oss.Ptr("oss"), oss.Ptr(region)
 		// The service quotes a query anew, whatever was quoted in it.
 		ours.URL.RawQuery = strings.ReplaceAll(r.URL.Query().Encode(), "+", "%20")
-		signing.AdditionalHeaders = strings.Split(part4(given, "AdditionalHeaders="), ";")
+		if names := part4(given, "AdditionalHeaders="); names != "" {
+			signing.AdditionalHeaders = strings.Split(names, ";")
+		}
 		err = (&signer.SignerV4{}).Sign(r.Context(), signing)
 	} else {
 		err = (&signer.SignerV1{}).Sign(r.Context(), signing)
@@ -120,10 +122,6 @@ func wrong(r *http.Request, within, object string) string {
 		return "AccessDenied"
 	}
 	right := ours.Header.Get("Authorization")
-	if fourth {
-		// What separates the parts is up to the client.
-		given, right = part4(given, "Signature="), part4(right, "Signature=")
-	}
 	if subtle.ConstantTimeCompare([]byte(given), []byte(right)) != 1 {
 		return "SignatureDoesNotMatch"
 	}

@@ -1,45 +1,47 @@
 //! The checks of `druid check-store`, and their report.
 
-use std::error::Error;
 use std::fmt;
-use std::io::{Read as _, Write as _};
+use std::io::{self, Write as _};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use druid_backup_core::codec::Codec;
+use druid_backup_core::listing::Object;
+use druid_backup_core::names::{Key, Name, UnixSeconds};
 use druid_backup_core::versions::Versioning;
-use druid_store::ErrorKind;
-use druid_store::encryption::{Keys, format};
+use druid_common::clock;
+use druid_etcd_format::Revision;
+use druid_store::codec::{Packer, Packing};
+use druid_store::encrypted::{self, upload_name};
+use druid_store::encryption::Keys;
 use druid_store::location::Location;
 use druid_store::put::put_bytes;
-use druid_store::read::ObjectReader;
 use druid_store::timeouts::random_number;
+use druid_store::upload::Sink;
+use druid_store::{ErrorKind, Store, StoreError};
 use druid_util::quantity::format_bytes;
+use druid_util::sha256::Sha256;
 use jiff::Timestamp;
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 use serde::Serialize;
-use tokio::runtime::Handle;
+
+use super::backups;
+use super::disguise::Disguise;
+use super::outcome::{Failure, Outcome, Warning, warning};
+use crate::restore::copy_object::is_whole;
 
 /// Four parts at the default part size.
 const BYTES: usize = 16 << 20;
+
+const COMPRESSION_THREADS: usize = 2;
 
 /// Swift's listings can lag behind an upload.
 const MAX_LISTING_LAG: Duration = Duration::from_secs(15);
 
 /// The time for an interrupted upload to delete its parts.
 const ABORT_TIME: Duration = Duration::from_secs(3);
-
-/// The message of a check that has passed or failed.
-type Outcome = Result<String, Box<dyn Error + Send + Sync>>;
-
-/// A failure that does not prevent backups.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Warning(String);
-
-fn warning(message: impl Into<String>) -> Outcome {
-    Err(Warning(message.into()).into())
-}
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -88,20 +90,28 @@ impl StoreReport {
     }
 }
 
-/// The scratch object.
+/// The scratch objects, and the checks that use them.
 pub(super) struct Scratch {
+    /// The store without encryption.
     location: Location,
     keys: Option<Keys>,
+    /// The key of the scratch snapshot. It is beside the real ones, so the same permissions and rules apply to it.
     key: String,
-    content: Bytes,
+    /// The key of a small object, which is uploaded in one request like a delta snapshot or a timeline record.
+    record_key: String,
     report: StoreReport,
+}
+
+/// The scratch snapshot as the code for backups and restores sees it.
+struct Snapshot {
+    location: Location,
+    key: Key,
 }
 
 impl Scratch {
     pub(super) fn new(location: Location, keys: Option<Keys>) -> Self {
-        let (id, mut content) = (random_number(), vec![0_u8; BYTES]);
-        SmallRng::seed_from_u64(id).fill_bytes(&mut content);
-        let key = format!("{}check-store-{id:016x}", location.prefix.to_list());
+        let (prefix, id) = (location.prefix.to_list(), random_number());
+        let key = format!("{prefix}v2/check-store-{id:016x}");
         let report = StoreReport {
             object: format!("{}/{key}", location.address),
             ..StoreReport::default()
@@ -110,12 +120,12 @@ impl Scratch {
             location,
             keys,
             key,
-            content: content.into(),
+            record_key: format!("{prefix}timelines/check-store-{id:016x}"),
             report,
         }
     }
 
-    /// Runs all checks. The object is also deleted after an `interrupt`.
+    /// Runs all checks. The objects are also deleted after an `interrupt`.
     pub(super) async fn check(
         mut self,
         progress: &impl Fn(&Check),
@@ -135,24 +145,34 @@ impl Scratch {
             };
             progress(&check);
             checks.push(check);
-            status != CheckStatus::Failed
         };
         let all = async {
-            let is_stored = record("upload", self.upload().await);
-            if is_stored {
-                record("list", self.list().await);
-                record("read", self.read().await);
-                record(
-                    "tags",
-                    self.tags().await.or_else(|it| {
-                        warning(format!(
-                            "{it}; a snapshot that may be excluded cannot be restored"
-                        ))
-                    }),
-                );
-                record("versioning", self.versioning().await);
+            let uploaded = self.upload().await;
+            let (snapshot, summary) = match uploaded {
+                Ok(uploaded) => uploaded,
+                Err(error) => {
+                    record("upload", Err(error));
+                    record("backups", self.backups().await);
+                    return false;
+                }
+            };
+            record("upload", Ok(summary));
+
+            match listed(&snapshot).await {
+                Ok(object) => {
+                    record("list", Ok("the scratch snapshot is listed".to_owned()));
+                    record("read", self.read(snapshot, object).await);
+                }
+                Err(error) => record("list", Err(error)),
             }
-            is_stored
+            record(
+                "tags",
+                self.tags().await.or_else(|it| warning(it.to_string())),
+            );
+            record("versioning", self.versioning().await);
+            record("timelines", self.timelines().await);
+            record("backups", self.backups().await);
+            true
         };
         let is_stored =
             tokio::select! { biased; _ = interrupt => None, is_stored = all => Some(is_stored) };
@@ -179,72 +199,87 @@ impl Scratch {
         }
     }
 
-    async fn upload(&mut self) -> Outcome {
-        let stored = match &self.keys {
-            Some(keys) => {
-                let mut writer = format::encrypt(&*keys.current()?, &self.key, None, Vec::new())?;
-                writer.write_all(&self.content)?;
-                writer.finish()?.into()
-            }
-            None => self.content.clone(),
+    fn snapshot(&self) -> Result<Snapshot, Failure> {
+        let Location { store, prefix, .. } = &self.location;
+        let created = UnixSeconds::of(clock::now()).ok_or("the system clock is before 1970")?;
+        let name = Name::full(Revision::FIRST, created, Codec::Gzip, false);
+        let encrypting = encrypted::wrap(Arc::clone(store), prefix, self.keys.as_ref());
+        let key = Key::new(prefix, upload_name(encrypting.as_ref(), name));
+
+        let disguise = Disguise {
+            inner: Arc::clone(store),
+            snapshot_key: key.to_string(),
+            stored_key: self.key.clone(),
         };
-        let started = Instant::now();
-        put_bytes(self.location.store.as_ref(), &self.key, stored).await?;
-        let (rate, summary) = self.throughput(started);
+        let location = Location {
+            store: Arc::new(disguise),
+            ..self.location.clone()
+        };
+        Ok(Snapshot {
+            location: location.with_keys(self.keys.as_ref()),
+            key,
+        })
+    }
+
+    /// Returns the stored snapshot, and the message of the check.
+    async fn upload(&mut self) -> Result<(Snapshot, String), Failure> {
+        let (snapshot, started) = (self.snapshot()?, Instant::now());
+        let (sink, body) = Sink::new(None);
+        // The writer fails only after the upload has failed, whose error is reported.
+        tokio::task::spawn_blocking(move || write_snapshot(sink));
+        snapshot
+            .location
+            .store
+            .put(&snapshot.key.to_string(), body)
+            .await?;
+
+        let (rate, summary) = throughput(started);
         self.report.upload_bytes_per_second = Some(rate);
-        Ok(format!("{summary}, to {}", self.report.object))
+        Ok((snapshot, format!("{summary}, to {}", self.report.object)))
     }
 
-    async fn list(&self) -> Outcome {
-        let (prefix, started) = (self.location.prefix.to_list(), Instant::now());
-        loop {
-            let listed = self.location.store.list(&prefix).await?;
-            if listed.iter().any(|it| it.key == self.key) {
-                let others = listed.iter().filter(|it| !it.key.starts_with(&self.key));
-                return Ok(format!(
-                    "other objects below the prefix: {}",
-                    others.count()
-                ));
-            }
-            if started.elapsed() > MAX_LISTING_LAG {
-                return Err(
-                    "the listing omits the uploaded object, so a restore could miss snapshots"
-                        .into(),
-                );
-            }
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-    }
-
-    async fn read(&mut self) -> Outcome {
+    async fn read(&mut self, snapshot: Snapshot, object: Object) -> Outcome {
         let started = Instant::now();
-        let mut reader = ObjectReader::open(
-            &Handle::current(),
-            self.location.store.clone(),
-            self.key.clone(),
-            None,
-        );
-        let download = move || {
-            let mut content = Vec::new();
-            reader.read_to_end(&mut content).map(|_| content)
-        };
-        let mut content = tokio::task::spawn_blocking(download).await??;
-        let (rate, summary) = self.throughput(started);
-        self.report.download_bytes_per_second = Some(rate);
-        if let Some(keys) = &self.keys {
-            let stored = std::mem::take(&mut content);
-            format::decrypt(&stored[..], Some(keys), &|it| it == self.key)?
-                .read_to_end(&mut content)?;
-        }
-        if content != self.content {
+        if !is_whole(snapshot.location, object).await?? {
             return Err("the downloaded content differs from the upload".into());
         }
+
+        let (rate, summary) = throughput(started);
+        self.report.download_bytes_per_second = Some(rate);
         Ok(summary + self.keys.as_ref().map_or("", |_| ", decrypted"))
     }
 
     async fn tags(&self) -> Outcome {
-        self.location.store.is_excluded(&self.key).await?;
-        Ok("readable, or not needed".to_owned())
+        let listed = self
+            .location
+            .store
+            .list(&self.location.prefix.to_list())
+            .await?;
+        if let Some(unreadable) = self.location.exclusions(&listed).await?.warning() {
+            return warning(unreadable);
+        }
+
+        match self.location.store.is_excluded(&self.key).await {
+            Ok(_) => Ok("readable, or not needed".to_owned()),
+            Err(error) => warning(format!(
+                "a restore would ignore the tag x-etcd-snapshot-exclude: {error}"
+            )),
+        }
+    }
+
+    async fn timelines(&self) -> Outcome {
+        let store = self.location.store.as_ref();
+        match put_bytes(store, &self.record_key, Bytes::from_static(b"{}\n")).await {
+            Ok(()) => Ok("records can be written".to_owned()),
+            Err(error) if matches!(error.kind, ErrorKind::Denied(_)) => warning(format!(
+                "{error}; only a restore of the latest backup works without timelines"
+            )),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn backups(&self) -> Outcome {
+        backups::check(&self.location.clone().with_keys(self.keys.as_ref())).await
     }
 
     async fn versioning(&mut self) -> Outcome {
@@ -267,15 +302,11 @@ impl Scratch {
 
     async fn delete(&mut self) -> Outcome {
         let store = &self.location.store;
+        let deleted_record = delete_below(store.as_ref(), &self.record_key).await;
         let Err(error) = store.delete(&self.key).await else {
             // An interrupted upload to Swift can leave segments.
-            for segment in store
-                .list(&format!("{}/", self.key))
-                .await
-                .unwrap_or_default()
-            {
-                store.delete(&segment.key).await?;
-            }
+            delete_below(store.as_ref(), &format!("{}/", self.key)).await?;
+            deleted_record?;
             if self.report.versioning == Some(Versioning::Unmanaged) {
                 return warning(
                     "a noncurrent version of the scratch object remains, and may be locked",
@@ -297,21 +328,57 @@ impl Scratch {
             |it| it.to_string(),
         );
         warning(format!(
-            "{} is locked until {end}; delete it then",
-            self.report.object
+            "{} is locked until {end}; delete it and {} then",
+            self.report.object, self.record_key
         ))
     }
+}
 
-    /// Returns the bytes per second, and a summary of the transfer.
-    fn throughput(&self, started: Instant) -> (u64, String) {
-        let bytes = self.content.len() as u64;
-        let rate = bytes * 1000
-            / u64::try_from(started.elapsed().as_millis())
-                .unwrap_or(u64::MAX)
-                .max(1);
-        (
-            rate,
-            format!("{} at {}/s", format_bytes(bytes), format_bytes(rate)),
-        )
+/// Writes random bytes in the format of a full snapshot: compressed, and followed by their checksum.
+fn write_snapshot(sink: Sink) -> io::Result<()> {
+    let mut content = vec![0_u8; BYTES];
+    SmallRng::seed_from_u64(random_number()).fill_bytes(&mut content);
+    let mut digest = Sha256::new();
+    digest.update(&content);
+
+    let mut packer = Packer::new(Packing::Gzip, COMPRESSION_THREADS, sink)?;
+    packer.write_all(&content)?;
+    packer.write_all(&digest.finalize())?;
+    packer.finish()?.end()
+}
+
+/// Waits until the listing for a restore has the snapshot.
+async fn listed(snapshot: &Snapshot) -> Result<Object, Failure> {
+    let started = Instant::now();
+    loop {
+        let listing = snapshot.location.listing().await?;
+        if !listing.snapshots().is_empty() {
+            return Ok(listing.newest()?.base);
+        }
+        if started.elapsed() > MAX_LISTING_LAG {
+            return Err(
+                "the listing omits the uploaded object, so a restore could miss snapshots".into(),
+            );
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
+}
+
+/// Deletes the objects whose keys start with `prefix`. The listing also provides the versions to delete.
+async fn delete_below(store: &dyn Store, prefix: &str) -> Result<(), StoreError> {
+    for object in store.list(prefix).await.unwrap_or_default() {
+        store.delete(&object.key).await?;
+    }
+    Ok(())
+}
+
+/// Returns the bytes per second, and a summary of the transfer.
+fn throughput(started: Instant) -> (u64, String) {
+    let bytes = BYTES as u64;
+    let milliseconds = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let rate = bytes * 1000 / milliseconds.max(1);
+    (
+        rate,
+        format!("{} at {}/s", format_bytes(bytes), format_bytes(rate)),
+    )
 }

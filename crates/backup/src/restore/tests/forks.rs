@@ -281,6 +281,44 @@ fn fork_repeatedly(release: Release) {
 }
 
 #[test]
+fn credentials_that_cannot_write_records_restore_the_latest_backup_and_back_it_up() {
+    let fixture = Fixture::new();
+    let mut store = Failing::new(fixture.location().store);
+    store.denies_records = true;
+    let location = Location {
+        store: Arc::new(store),
+        ..fixture.location()
+    };
+    let write_and_back_up = |member: Member, key: &[u8]| {
+        fixture.runtime.block_on(async {
+            let snapshotter = member.back_up_to(&fixture, location.clone()).await;
+            member.etcd.put(key, b"1", None, D).await.unwrap();
+            snapshotter.stop().await;
+            member.state().await
+        })
+    };
+    let restore = |identity: &Identity, into: &DataDir| {
+        fixture.source(&fixture.listing(), Target::Latest, |source| {
+            let fork = to(&location, Reason::Restore);
+            fork::restore(&source, identity, &fork, into, &Unobserved).unwrap();
+        });
+    };
+
+    write_and_back_up(Member::start(&fixture, Release::V3_5_27, |_, _| ()), b"a");
+    write_and_back_up(Member::start(&fixture, Release::V3_5_27, restore), b"b");
+    let (revision, keys) =
+        write_and_back_up(Member::start(&fixture, Release::V3_5_27, restore), b"c");
+
+    assert_eq!(keys.len(), 3);
+    assert!(revision > 2 * REVISION_BUMP);
+    assert_eq!(fixture.restore().unwrap().revision(), revision);
+
+    // An earlier point abandons writes, which only a record protects.
+    let earlier = fixture.fork(at_revision(2), &to(&location, Reason::Restore));
+    assert!(matches!(earlier, Err(ForkError::Store(_))));
+}
+
+#[test]
 fn bumped_backup_can_be_restored_compacted_and_bumped_again() {
     fork_repeatedly(Release::V3_5_27);
 }

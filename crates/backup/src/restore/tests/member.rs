@@ -49,7 +49,11 @@ impl Member {
 
     /// Starts a snapshotter, and waits until it has a full snapshot.
     pub(super) async fn back_up(&self, fixture: &Fixture) -> Snapshotter {
-        let Location { store, prefix, .. } = fixture.location();
+        self.back_up_to(fixture, fixture.location()).await
+    }
+
+    pub(super) async fn back_up_to(&self, fixture: &Fixture, location: Location) -> Snapshotter {
+        let Location { store, prefix, .. } = location;
         let options = snapshots::SnapshotterOptions {
             prefix,
             writer: Some(WRITER.to_owned()),

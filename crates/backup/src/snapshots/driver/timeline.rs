@@ -76,7 +76,10 @@ impl AuditReport {
             }),
             verdict: audited.verdict,
             unrestorable: audited.unrestorable.clone(),
-            standing: Standing::of(audited.listing.timelines(), own.timeline.id),
+            standing: Standing {
+                tag_warning: audited.tag_warning.clone(),
+                ..Standing::of(audited.listing.timelines(), own.timeline.id)
+            },
             auth,
             outdated: surveyor.outdated_snapshot(&audited.listing).await?,
         };
@@ -280,6 +283,9 @@ impl Driver {
         if self.standing.borrow().as_ref() != Some(&standing) {
             if let Some(conflict) = &conflict {
                 tracing::warn!(%conflict, "the backup store has another history");
+            }
+            if let Some(warning) = &standing.tag_warning {
+                tracing::warn!("{warning}");
             }
             self.standing.send_replace(Some(standing));
         }

@@ -42,6 +42,7 @@ fn standing(reason: Reason, has_second_writer: bool) -> Option<Standing> {
         fork_revision: Revision::new(7),
         created: Some(at(0)),
         conflict: has_second_writer.then_some(Conflict::TwoWriters { own, others }),
+        tag_warning: None,
     };
     backup_report::standing(&annotations(&backup_report::standing_patch(Some(
         &standing,
@@ -84,6 +85,29 @@ fn a_conflict_lasts_until_a_leader_reports_its_end() {
     );
     lease(&mut inputs, 0).standing = standing(Reason::Restore, false);
     assert_eq!(step(&mut inputs, 3), ["NoConflict"]);
+}
+
+#[test]
+fn unreadable_tags_change_only_the_message_of_backup_ready() {
+    let mut inputs = backed_up();
+    step(&mut inputs, 0);
+    let before = find(&inputs.previous, Kind::BackupReady).unwrap().clone();
+
+    lease(&mut inputs, 0).standing = standing(Reason::Restore, false).map(|standing| Standing {
+        tag_warning: Some("grant tags/read".to_owned()),
+        ..standing
+    });
+    step(&mut inputs, 0);
+
+    let after = find(&inputs.previous, Kind::BackupReady).unwrap();
+    assert_eq!(
+        (&after.status, &after.reason),
+        (&before.status, &before.reason)
+    );
+    assert!(
+        after.message.ends_with("Warning: grant tags/read"),
+        "{after:?}"
+    );
 }
 
 #[test]

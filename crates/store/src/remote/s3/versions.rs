@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use druid_backup_core::versions::{Version, originals};
 
 use crate::Listed;
+use crate::exclusions::ExcludeTag;
 
 /// A refused version listing is retried after this time, because permissions may be restored.
 const RETRY_INTERVAL: Duration = Duration::from_mins(5);
@@ -53,8 +54,13 @@ impl Versions {
                 bucket.known.insert(key.clone(), (id, it.obsolete_markers));
             }
             // As in etcd-backup-restore, the tag counts only below a delete marker.
+            let exclude_tag = if it.has_marker {
+                ExcludeTag::NotListed
+            } else {
+                ExcludeTag::Absent
+            };
             Listed {
-                may_be_excluded: it.has_marker,
+                exclude_tag,
                 ..Listed::new(key, bytes, Some(written))
             }
         });

@@ -3,8 +3,9 @@
 use test_support::stores::scripted::{request_lines, versions};
 
 use super::*;
+use crate::exclusions::ExcludeTag;
 
-fn marker(key: &str) -> String {
+pub(super) fn marker(key: &str) -> String {
     version(key, "marker", 3).replace("Version>", "DeleteMarker>")
 }
 
@@ -72,30 +73,6 @@ async fn an_archived_record_costs_one_request_and_blocks_no_restore() {
 }
 
 #[tokio::test]
-async fn a_snapshot_with_unreadable_tags_is_neither_restored_nor_silently_skipped() {
-    for (deleted, expected) in [(KEY, Ok(1)), (MARKED, Err("read the tags of"))] {
-        let server = Scripted::start(move |_, before| match before {
-            0 => versions(&[
-                version(KEY, "a", 1),
-                version(MARKED, "b", 1),
-                marker(deleted),
-            ]),
-            _ => error("403 Forbidden", "AccessDenied"),
-        })
-        .await;
-        assert_eq!(
-            server
-                .s3()
-                .listing()
-                .await
-                .map(|it| it.snapshots().len())
-                .map_err(|it| it.verb),
-            expected
-        );
-    }
-}
-
-#[tokio::test]
 async fn ecs_uploads_have_a_checksum_and_gcs_uploads_have_parts() {
     let server = Scripted::start(|_, _| uploaded()).await;
     let files = [
@@ -134,29 +111,12 @@ ok(&serde_json::json!({ "items": [item], "kind": "storage#objects", "nextPageTok
         .unwrap();
     let listed: Vec<_> = listed
         .iter()
-        .map(|it| (it.may_be_excluded, it.immutable_until))
+        .map(|it| (it.exclude_tag, it.immutable_until))
         .collect();
-    assert_eq!(listed, [false, true].map(|it| (it, until.parse().ok())));
-}
-
-#[tokio::test]
-async fn unreadable_azure_tags_block_a_restore() {
-    for tags in 0..4 {
-        let server = Scripted::start(move |head, _| {
-            if head.contains("=tags") {
-                return error("403 Forbidden", "AuthorizationPermissionMismatch");
-            }
-            let blob =
-                format!("<Name>{KEY}</Name><Properties><TagCount>{tags}</TagCount></Properties>");
-            ok(&format!(
-                "<EnumerationResults><Blobs><Blob>{blob}</Blob></Blobs></EnumerationResults>"
-            ))
-        })
-        .await;
-        let files = [("storageAccount", "a"), ("storageKey", "aw==")];
-        let location = server.location(Provider::Abs, "AZURE_APPLICATION_CREDENTIALS", &files);
-        assert_eq!(location.listing().await.is_ok(), tags == 0);
-    }
+    assert_eq!(
+        listed,
+        [ExcludeTag::Absent, ExcludeTag::Present].map(|it| (it, until.parse().ok()))
+    );
 }
 
 #[tokio::test]
