@@ -11,7 +11,7 @@ use test_support::etcd_gateway as gateway;
 use test_support::snapshotter::{assert_same, restored_by};
 use test_support::stores::proxy::{Act, Proxy};
 use test_support::stores::{
-    AlibabaServer, AzureServer, BUCKET, GoogleServer, OpenStack, S3_KEY, S3_SECRET, S3Server,
+    AlibabaServer, AzureServer, BUCKET, Ceph, GoogleServer, OpenStack, S3_KEY, S3_SECRET, S3Server,
 };
 use test_support::tcp_proxy::{Mode, Relay, relay};
 use test_support::wait::until;
@@ -107,6 +107,49 @@ impl Server for Swift {
             .into_iter()
             .filter(|it| !kept(it))
             .collect()
+    }
+}
+
+struct CephS3<'a>(&'a Ceph);
+
+impl Server for CephS3<'_> {
+    fn address(&self) -> String {
+        self.0.address().to_string()
+    }
+
+    fn at(&self, address: &str) -> StoreAccess {
+        StoreAccess {
+            scheme: "s3",
+            flags: Vec::new(),
+            variables: self.0.s3_variables(address, S3_SECRET),
+            denied: Some((
+                self.0.s3_variables(address, "wrong"),
+                "SignatureDoesNotMatch",
+            )),
+        }
+    }
+}
+
+struct CephSwift<'a>(&'a Ceph);
+
+impl Server for CephSwift<'_> {
+    fn address(&self) -> String {
+        self.0.address().to_string()
+    }
+
+    fn at(&self, address: &str) -> StoreAccess {
+        StoreAccess {
+            scheme: "swift",
+            flags: Vec::new(),
+            variables: self.0.swift_variables(address),
+            denied: None,
+        }
+    }
+
+    fn left(&self, listed: &[String]) -> Vec<String> {
+        let mut objects = self.0.objects();
+        objects.retain(|key| !listed.iter().any(|name| key.contains(name.as_str())));
+        objects
     }
 }
 
@@ -262,7 +305,7 @@ fn goes_there_and_back(server: &dyn Server, release: Release) {
     ));
     let checks = report["checks"].as_array().unwrap();
     assert!(
-        checks.len() == 6 && checks.iter().all(|it| it["status"] == "Passed"),
+        checks.len() == 8 && checks.iter().all(|it| it["status"] == "Passed"),
         "{report:#}"
     );
     // A full snapshot of three parts of 5 MiB, a delta of two, and one of less than one.
@@ -396,6 +439,53 @@ fn takes_an_application(server: &OpenStack) {
 }
 
 #[test]
+#[ignore = "slow: installs and starts Ceph"]
+fn ceph_s3_backup_round_trips() {
+    if let Some(ceph) = Ceph::start() {
+        goes_there_and_back(&CephS3(&ceph), V3_5_27);
+    }
+}
+
+#[test]
+#[ignore = "slow: installs and starts Ceph"]
+fn ceph_swift_backup_round_trips() {
+    if let Some(ceph) = Ceph::start() {
+        goes_there_and_back(&CephSwift(&ceph), V3_5_27);
+    }
+}
+
+#[test]
+#[ignore = "slow: sends 1 GiB to Ceph and back, twice"]
+fn ceph_stores_a_large_backup_through_both_apis() {
+    let Some(ceph) = Ceph::start() else { return };
+    let etcd = Cluster::start(&[V3_5_27]);
+    let node = &etcd.nodes[0];
+    write(&node.client_url, "large", 2048);
+
+    let servers: [&dyn Server; 2] = [&CephS3(&ceph), &CephSwift(&ceph)];
+    for server in servers {
+        let store = server.at(&server.address());
+        let snapshot = |kind| {
+            let verb = ["snapshot", "--output=json", "--once", kind];
+            let mut command = store.druid_below(store.scheme, &verb);
+            json(&succeed(command.args(["--endpoints", &node.client_url])))
+        };
+        assert!(snapshot("full")["bytes"].as_u64().unwrap() > 1 << 30);
+        write(&node.client_url, store.scheme, 24);
+        snapshot("delta");
+        let last = gateway::put(&node.client_url, "last", b"last");
+        snapshot("delta");
+
+        let restored = restored_by(store.druid_below(store.scheme, &["restore"]), V3_5_27);
+
+        assert_eq!(
+            gateway::hash_kv(&restored.nodes[0].peer_url, last),
+            gateway::hash_kv(&node.peer_url, last)
+        );
+    }
+}
+
+#[test]
 fn amazon_backup_round_trips() {
     goes_there_and_back(&S3(S3Server::start(), S3Dialect::Amazon), V3_4_34);
 }
@@ -459,6 +549,27 @@ fn check_store_reports_a_lock_and_wrong_credentials() {
         .unwrap();
     assert_eq!(denied.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&denied.stdout).contains("SignatureDoesNotMatch"));
+}
+
+#[test]
+fn check_store_fails_if_the_newest_backup_has_a_gap() {
+    let root = tempfile::tempdir().unwrap();
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store/v2");
+    succeed(Command::new("cp").args(["-r", sample]).arg(root.path()));
+    let check = || druid(&["check-store", root.path().to_str().unwrap()]);
+    let snapshots = std::fs::read_dir(sample).unwrap().count();
+
+    succeed(&mut check());
+    assert_eq!(
+        std::fs::read_dir(root.path().join("v2")).unwrap().count(),
+        snapshots
+    );
+
+    let after_gap = root.path().join("v2/Incr-00009000-00009001-1795400000.gz");
+    std::fs::write(after_gap, "x").unwrap();
+    let failed = check().output().unwrap();
+    assert_eq!(failed.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&failed.stdout).contains("are missing"));
 }
 
 #[test]

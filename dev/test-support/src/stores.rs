@@ -2,6 +2,7 @@
 
 mod alibaba;
 mod azure;
+mod ceph;
 mod google;
 mod http;
 mod openstack;
@@ -21,6 +22,7 @@ use tempfile::TempDir;
 
 pub use alibaba::AlibabaServer;
 pub use azure::{AzureServer, PAGE as AZURE_PAGE};
+pub use ceph::Ceph;
 pub use google::GoogleServer;
 pub use openstack::{OpenStack, PAGE as SWIFT_PAGE};
 use process::Process;

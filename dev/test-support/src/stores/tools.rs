@@ -87,7 +87,7 @@ fn made_from(name: &str, source: &str, make: impl FnOnce(&Path)) -> PathBuf {
 }
 
 /// Returns whether a tool is present or can be installed from Debian.
-fn has(line: &str, package: &str) -> bool {
+pub(super) fn has(line: &str, package: &str) -> bool {
     match debian::need(line, package) {
         Ok(()) => true,
         Err(why @ (NoProgram::NotRoot { .. } | NoProgram::NoPackages { .. })) => {
