@@ -12,23 +12,33 @@ use test_support::workdir::{druid, succeed};
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data");
 
+/// The released commits that wrote timelines.
+const VERSIONS: [&str; 2] = ["9cd7a8a", "3b4c33c"];
+
 #[test]
 fn forked_store_restores_every_timeline() {
-    check("9cd7a8a/forked", &[]);
+    for version in VERSIONS {
+        check(&format!("{version}/forked"), &[]);
+    }
 }
 
 #[test]
 fn encrypted_store_restores_across_a_key_rotation() {
-    check(
-        "9cd7a8a/encrypted",
-        &[&format!("--encryption-key={DATA}/keys")],
-    );
+    let keys = format!("--encryption-key={DATA}/keys");
+    for version in VERSIONS {
+        check(&format!("{version}/encrypted"), &[&keys]);
+    }
 }
 
 #[test]
 fn encrypted_store_restores_with_the_recovery_key() {
     let key = format!("--encryption-key={DATA}/keys/recovery.txt");
-    check("9cd7a8a/encrypted", &[&key, "--allow-unauthenticated"]);
+    for version in VERSIONS {
+        check(
+            &format!("{version}/encrypted"),
+            &[&key, "--allow-unauthenticated"],
+        );
+    }
 }
 
 fn check(name: &str, encryption: &[&str]) {
