@@ -201,6 +201,9 @@ impl Timelines {
     ///
     /// A snapshot compaction can add a snapshot between the listing and the record of `newer`, but is refused from then
     /// on. A snapshot without new revisions therefore counts only if it follows the first snapshot of `newer`.
+    ///
+    /// An unclaimed timeline has no writes of its own, so new revisions in `older` outweigh it whatever their dates are. A
+    /// slow clock would otherwise hide them from a restore.
     fn was_written_after(&self, older: &Timeline, newer: &Timeline) -> bool {
         let (Some(extent), Some(record)) = (&older.extent, &newer.record) else {
             // A corrupt or archived record must not hide a second writer.
@@ -213,6 +216,13 @@ impl Timelines {
             .others
             .get(&older.id)
             .and_then(|it| Name::parse(it).ok());
+        let has_new_revisions = before
+            .as_ref()
+            .is_some_and(|it| older.last() > Some(it.last()));
+        if has_new_revisions && newer.is_unclaimed() {
+            return true;
+        }
+
         let may_be_compaction = older.last() == before.as_ref().map(Name::last)
             && newer
                 .extent

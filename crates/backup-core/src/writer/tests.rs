@@ -437,6 +437,27 @@ fn failed_restores_do_not_compete_with_the_cluster_that_continued() {
 }
 
 #[test]
+fn a_slow_clock_does_not_hide_the_writes_after_a_failed_restore() {
+    let keys = [
+        "v2/Full-00000000-00000017-700",
+        "timelines/2.from-1017.json",
+        "v2/Full-00000000-00001017-1000",
+        "v2/Incr-00000018-00000019-710",
+    ];
+    let listing = Listing::read(&Prefix::default(), keys.map(|key| (key, Some(1))));
+    let mut restored = listing.timelines().all().last().unwrap().clone();
+    restored.record = serde_json::from_value(serde_json::json!({
+        "reason": "Restore", "parent": "1", "forkRevision": 17, "created": "1970-01-01T00:16:40Z",
+        "others": {"1": "Full-00000000-00000017-700"},
+    }))
+    .unwrap();
+
+    let listing = listing.with_timelines([restored]);
+
+    assert_eq!(listing.newest().unwrap().to.get(), 19);
+}
+
+#[test]
 fn compaction_during_the_start_of_a_timeline_is_no_second_writer() {
     for (created, active) in [(105, 1), (106, 2)] {
         let keys = [

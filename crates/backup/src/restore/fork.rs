@@ -161,15 +161,8 @@ pub fn restore(
 
         let name = Name::full(revision, created, Codec::Gzip, false);
         let upload = |timeline: &Timeline| {
-            upload::store(
-                runtime,
-                location,
-                timeline,
-                name.clone(),
-                &database,
-                progress,
-            )
-            .map(drop)
+            let name = name.clone();
+            upload::store(runtime, location, timeline, name, &database, progress).map(drop)
         };
         let recorded = runtime.block_on(write_record(location, &timeline));
         store_snapshot(recorded, &listing, &timeline, upload, progress)
