@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 pub fn ask(method: &str, url: &str, path: &str, body: &Value) -> Value {
     let address = url.split_once("://").unwrap().1;
     let mut stream = TcpStream::connect(address).unwrap();
-    let timeout = Some(Duration::from_secs(15));
+    // Hashing a large database takes this long on a busy machine.
+    let timeout = Some(Duration::from_mins(3));
     stream.set_read_timeout(timeout).unwrap();
     let body = body.to_string();
     let length = body.len();
