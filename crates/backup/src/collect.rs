@@ -50,6 +50,8 @@ pub struct Collector {
     parts: Parts,
     /// Whether each snapshot that was read is intact. One whose size changes is read again.
     verified: BTreeMap<Object, bool>,
+    /// The snapshots that were excluded when their tags were last readable.
+    excluded: BTreeSet<String>,
     /// The store's time of its latest upload, and when that upload was first listed.
     store_time: Option<(Timestamp, Instant)>,
     locks: Locks,
@@ -61,6 +63,7 @@ impl Collector {
             policy,
             parts,
             verified: BTreeMap::new(),
+            excluded: BTreeSet::new(),
             store_time: None,
             locks: Locks::default(),
         }
@@ -155,7 +158,10 @@ impl Collector {
         clocks: Clocks,
     ) -> Result<Vec<Key>, StoreError> {
         let exclusions = location.exclusions(listed).await?;
-        let mut usable = listing.without(|key| exclusions.excluded.contains(&key.to_string()));
+        self.excluded.retain(|key| exclusions.unknown.contains(key));
+        self.excluded.extend(exclusions.excluded);
+
+        let mut usable = listing.without(|key| self.excluded.contains(&key.to_string()));
         let mut expired = deletable_with_keys(location.store.as_ref(), listing, expired).await?;
 
         if !exclusions.unknown.is_empty() {

@@ -3,6 +3,7 @@
 //! Only a tag that was read excludes a snapshot. Other services tag objects too, and reading tags needs a permission
 //! that many roles lack. Unreadable tags therefore cause a warning, and never keep an intact backup from being restored.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use druid_backup_core::names::{Key, Prefix};
@@ -53,7 +54,12 @@ impl Exclusions {
             first_refusal: None,
         };
 
-        let candidates: Vec<String> = exclusions.unknown.iter().cloned().collect();
+        // The newest snapshots come first, because restores use them.
+        let mut candidates: Vec<String> = exclusions.unknown.iter().cloned().collect();
+        candidates.sort_by_cached_key(|key| {
+            Reverse(Key::parse(prefix, key).ok().map(|it| it.name.last()))
+        });
+
         for batch in candidates.chunks(PARALLEL_TAG_REQUESTS) {
             let results = join_all(batch.iter().map(|key| store.is_excluded(key))).await;
             let is_all_refused = results.iter().all(Result::is_err);

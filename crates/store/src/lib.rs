@@ -182,6 +182,9 @@ pub enum ErrorKind {
     /// The object cannot be deleted or overwritten yet.
     #[error("the object is immutable ({0}); it can be deleted when its retention period ends")]
     Immutable(String),
+    /// The object is a manifest, and one of the segments with its content is gone.
+    #[error("a segment of the object is missing")]
+    MissingSegment,
     #[error("the object is archived ({0}); restore it from its archive storage class")]
     Archived(String),
     #[error("the backup store does not support the request ({0})")]
@@ -248,9 +251,9 @@ impl StoreError {
         }
     }
 
-    /// Returns whether a listed object has been deleted or archived, while the store itself works.
+    /// Returns whether a listed object has been deleted, in whole or in part, or archived, while the store itself works.
     pub fn is_unretrievable(&self) -> bool {
-        self.kind == ErrorKind::NotFound || self.is_archived()
+        matches!(self.kind, ErrorKind::NotFound | ErrorKind::MissingSegment) || self.is_archived()
     }
 
     pub fn is_archived(&self) -> bool {

@@ -26,7 +26,7 @@ const INSTALLS: &str = "\
 The suite installs the following when a test first requires it:
   in $DRUID_CACHE (default: ~/.cache/druid): Kubernetes, Helm and other tools from conda-forge, and
     object store servers from Go, npm and pip
-  as root only: Debian packages such as containerd, crun, nftables, podman, promtool and age, and a
+  as root only: Debian packages such as containerd, crun, nftables, podman, promtool and Ceph, and a
     blackhole route for 198.18.0.0/15, which stays until the next reboot";
 
 /// Run the test suite: formatting, dependency policy, clippy and the tests

@@ -5,14 +5,18 @@ mod checks;
 mod disguise;
 mod outcome;
 
+use std::io;
 use std::process::ExitCode;
 
+use druid_backup_core::leftovers::Parts;
 use druid_store::credentials::Env;
 use druid_store::selection::{StoreSelection, StoreSelectionError};
 use tokio::signal::ctrl_c;
+use tokio::signal::unix::{SignalKind, signal};
 
 use self::checks::{Check, Scratch};
 use super::output::{self, Format};
+use crate::snapshot_args::parts_of;
 
 const COMMAND: &str = "check-store";
 
@@ -49,9 +53,9 @@ pub async fn run(args: Args) -> ExitCode {
             output::say(druid_util::lines::Line::new(check));
         }
     };
-    let twice = async { ctrl_c().await.and(ctrl_c().await) };
+    let twice = async { interrupt().await.and(interrupt().await) };
     let report = tokio::select! {
-        report = scratch.check(&progress, ctrl_c()) => report,
+        report = scratch.check(&progress, interrupt()) => report,
         Ok(()) = twice => return output::fail(COMMAND, &"interrupted; the scratch objects may remain"),
     };
     if args.output == Format::Json {
@@ -63,9 +67,23 @@ pub async fn run(args: Args) -> ExitCode {
     }
 }
 
+/// Waits for SIGINT or SIGTERM.
+async fn interrupt() -> io::Result<()> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    tokio::select! {
+        received = ctrl_c() => received,
+        _ = terminate.recv() => Ok(()),
+    }
+}
+
 fn open(at: &StoreSelection) -> Result<Scratch, StoreSelectionError> {
     at.warn_unused();
     // The checks add the encryption, because it must be above the disguise of the scratch snapshot.
     let flags = at.flags()?.with_keys(None);
-    Ok(Scratch::new(flags.open(&Env::of_process())?, at.keys()))
+    let parts = flags.provider.map_or(Parts::Copied, parts_of);
+    Ok(Scratch::new(
+        flags.open(&Env::of_process())?,
+        at.keys(),
+        parts,
+    ))
 }

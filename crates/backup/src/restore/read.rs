@@ -23,7 +23,7 @@ use druid_store::encryption::Keys;
 use druid_store::encryption::format::{self, DecryptFailure};
 use druid_store::location::Location;
 use druid_store::read::{ObjectReader, store_error};
-use druid_store::{Store, StoreError};
+use druid_store::{ErrorKind, Store, StoreError};
 use druid_util::sha256::Sha256;
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -124,6 +124,9 @@ pub(super) fn of_decryption(object: &Object, failure: DecryptFailure) -> ReadErr
 /// Attributes an error from a decompressing reader to either the store or the object.
 pub(super) fn classify(error: &io::Error) -> ReadError {
     match store_error(error) {
+        Some(failure) if failure.kind == ErrorKind::MissingSegment => {
+            ReadError::Damaged(failure.kind.to_string())
+        }
         Some(failure) => ReadError::Store(failure.clone()),
         None => ReadError::Damaged(error.to_string()),
     }

@@ -39,20 +39,24 @@ async fn round(store: &Failing) -> Round {
 }
 
 async fn try_round(store: &Failing) -> Result<Round, StoreError> {
+    collector().run(&location(store), now()).await
+}
+
+fn collector() -> Collector {
     let policy = Policy {
         fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::new(2).unwrap()),
         deltas: SignedDuration::ZERO,
         window: SignedDuration::ZERO,
     };
-    let prefix = Prefix::parse("p").unwrap();
-    let location = Location {
-        store: Arc::new(store.clone()),
-        prefix,
-        address: String::new(),
-    };
     Collector::new(policy, Parts::Copied)
-        .run(&location, now())
-        .await
+}
+
+fn location(store: &Failing) -> Location {
+    Location {
+        store: Arc::new(store.clone()),
+        prefix: Prefix::parse("p").unwrap(),
+        address: String::new(),
+    }
 }
 
 async fn left(store: &Failing) -> usize {
@@ -132,6 +136,19 @@ async fn snapshots_with_unreadable_tags_do_not_displace_a_chain_that_is_known_to
     store.unreadable_tags = vec!["-00000010-", "-00000070-", "-00000080-"];
 
     round(&store).await;
+
+    assert_eq!(last_revisions(&store).await, [50, 60, 62, 70, 72, 80, 82]);
+}
+
+#[tokio::test]
+async fn a_snapshot_stays_excluded_when_its_tags_become_unreadable() {
+    let (_root, mut store) = store();
+    let mut collector = collector();
+    store.excluded = Some(vec!["-00000070-", "-00000080-"]);
+    collector.run(&location(&store), now()).await.unwrap();
+
+    store.unreadable_tags = vec!["v2/"];
+    collector.run(&location(&store), now()).await.unwrap();
 
     assert_eq!(last_revisions(&store).await, [50, 60, 62, 70, 72, 80, 82]);
 }

@@ -61,23 +61,7 @@ pub(super) trait Protocol: Debug + Send + Sync + 'static {
 
     /// See [`crate::Store::get`].
     fn get(&self, key: &str, range: Range<u64>) -> impl Operation<Bytes> {
-        async move {
-            if range.is_empty() {
-                return Ok(Bytes::new());
-            }
-
-            let call = self.read(Method::GET, key).range(&range);
-            let (head, body) = self.http().send(call).await?.into_parts();
-            let offset = |at: u64| usize::try_from(at).unwrap_or(usize::MAX).min(body.len());
-            Ok(match head.status {
-                StatusCode::RANGE_NOT_SATISFIABLE => Bytes::new(),
-                // The server has ignored the range.
-                StatusCode::OK if !head.headers.contains_key(CONTENT_RANGE) => {
-                    body.slice(offset(range.start)..offset(range.end))
-                }
-                _ => body,
-            })
-        }
+        read_range(self.http(), self.read(Method::GET, key), range)
     }
 
     /// Returns the request that stores an object of one part, with its checksum.
@@ -160,6 +144,28 @@ pub(super) trait Protocol: Debug + Send + Sync + 'static {
     fn endpoint_hint(&self) -> &'static str {
         ""
     }
+}
+
+/// Sends a GET request for a range.
+pub(super) async fn read_range(
+    http: &Transport,
+    call: Call,
+    range: Range<u64>,
+) -> Result<Bytes, ErrorKind> {
+    if range.is_empty() {
+        return Ok(Bytes::new());
+    }
+
+    let (head, body) = http.send(call.range(&range)).await?.into_parts();
+    let offset = |at: u64| usize::try_from(at).unwrap_or(usize::MAX).min(body.len());
+    Ok(match head.status {
+        StatusCode::RANGE_NOT_SATISFIABLE => Bytes::new(),
+        // The server has ignored the range.
+        StatusCode::OK if !head.headers.contains_key(CONTENT_RANGE) => {
+            body.slice(offset(range.start)..offset(range.end))
+        }
+        _ => body,
+    })
 }
 
 /// Requests all pages of a listing. `read` returns the query parameters that select the next page, if there is one.

@@ -5,6 +5,8 @@
 
 mod listing;
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use http::Method;
 use serde::Deserialize;
@@ -14,7 +16,7 @@ use self::listing::ManifestSizes;
 use super::checksum::md5_hex;
 use super::http_client::header;
 use super::keystone::PLACEHOLDER;
-use super::protocol::{MultipartUpload, Protocol, encode, encode_path};
+use super::protocol::{MultipartUpload, Protocol, encode, encode_path, read_range};
 use super::transport::{Call, Transport};
 use crate::timeouts::random_number;
 use crate::{ErrorKind, Listed};
@@ -31,6 +33,19 @@ impl Swift {
             http,
             manifest_sizes: ManifestSizes::default(),
         }
+    }
+
+    /// Returns whether the segments below `key` are smaller than their object. Ceph does not return a manifest's entries.
+    async fn lacks_segments(&self, key: &str) -> Result<bool, ErrorKind> {
+        let segments = self.list(&format!("{key}/")).await?;
+        // The object is an ordinary one, or its segments are elsewhere.
+        if segments.is_empty() {
+            return Ok(false);
+        }
+
+        let stored: u64 = segments.iter().filter_map(|segment| segment.bytes).sum();
+        let object = self.head(key).await?;
+        Ok(object.bytes.is_some_and(|size| stored < size))
     }
 }
 
@@ -54,6 +69,20 @@ impl Protocol for Swift {
             encode(&self.http.container),
             encode_path(key)
         )
+    }
+
+    /// A server that misses a segment stalls, drops the connection or reports a conflict. Only the segments tell that damage
+    /// from an outage, in which a restore must not fall back to an older snapshot.
+    async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ErrorKind> {
+        let failure = match read_range(&self.http, self.read(Method::GET, key), range).await {
+            Ok(content) => return Ok(content),
+            Err(failure) => failure,
+        };
+
+        if self.lacks_segments(key).await == Ok(true) {
+            return Err(ErrorKind::MissingSegment);
+        }
+        Err(failure)
     }
 
     fn put(&self, key: &str, content: Bytes) -> Call {

@@ -17,8 +17,10 @@ use crate::timeouts::{Retries, Timeouts};
 use crate::watchdog::Watchdog;
 
 /// The kernel and proxies buffer an upload, and its progress is invisible from then on. The timeout lets the whole body
-/// leave those buffers at this rate.
-const MIN_BUFFERED_BYTES_PER_SECOND: u64 = 64 << 10;
+/// leave those buffers at this rate in the first attempt, which notices a dead connection soon.
+const FIRST_BUFFERED_BYTES_PER_SECOND: u64 = 64 << 10;
+/// The rate for the retries, because the link may be slow instead.
+const MIN_BUFFERED_BYTES_PER_SECOND: u64 = 16 << 10;
 
 /// AWS and Google document that the completion of a multipart upload can take several minutes. Swift visits every segment
 /// when it stores or deletes a manifest. With the default timeouts, this factor allows eight minutes.
@@ -126,11 +128,11 @@ impl Call {
     }
 
     /// Returns how long an attempt may make no progress.
-    fn stall_limit(&self, timeouts: Timeouts) -> Duration {
+    fn stall_limit(&self, timeouts: Timeouts, buffered_bytes_per_second: u64) -> Duration {
         if self.is_long_running {
             return timeouts.deadline * LONG_RUNNING_FACTOR;
         }
-        let buffered_seconds = self.body.len() as u64 / MIN_BUFFERED_BYTES_PER_SECOND;
+        let buffered_seconds = self.body.len() as u64 / buffered_bytes_per_second;
         timeouts.deadline + Duration::from_secs(buffered_seconds)
     }
 
@@ -178,9 +180,10 @@ impl Transport {
         login: Option<&dyn Login>,
         call: Call,
     ) -> Result<Response<Bytes>, ErrorKind> {
-        let watchdog = Watchdog::new(call.stall_limit(self.timeouts));
         let mut retries = Retries::new(self.timeouts);
+        let mut buffered_rate = FIRST_BUFFERED_BYTES_PER_SECOND;
         loop {
+            let watchdog = Watchdog::new(call.stall_limit(self.timeouts, buffered_rate));
             let attempt = Box::pin(self.attempt(login, &call, &watchdog));
             let kind = match watchdog.run(attempt).await {
                 Ok(Ok(response)) => return Ok(response),
@@ -188,6 +191,7 @@ impl Transport {
             };
             tracing::debug!(method = %call.method, container = self.container, why = %kind, "backup store request failed");
             sleep(retries.pause(kind)?).await;
+            buffered_rate = MIN_BUFFERED_BYTES_PER_SECOND;
         }
     }
 

@@ -1,16 +1,22 @@
 //! Checks the existing backups for the faults that a scratch snapshot cannot show: gaps, archived objects, lost segments and
 //! missing keys. Only `druid verify` reads their content.
 
+use druid_backup_core::leftovers::{Parts, missing_parts};
 use druid_backup_core::listing::{Object, Refusal};
+use druid_common::clock;
+use druid_store::Store;
 use druid_store::encrypted::{check_header, require_keys};
 use druid_store::location::Location;
-use druid_store::{ErrorKind, Store, StoreError};
+use futures_util::future::try_join_all;
 
-use super::outcome::{Outcome, warning};
+use super::outcome::{Failure, Outcome, warning};
 
-pub(super) async fn check(location: &Location) -> Outcome {
+const PARALLEL_READS: usize = 32;
+
+pub(super) async fn check(location: &Location, parts: Parts) -> Outcome {
     let (listing, store) = (location.listing().await?, location.store.as_ref());
     require_keys(store, &listing).await?;
+    listing.require_unambiguous()?;
 
     let chain = match listing.newest() {
         Ok(chain) => chain,
@@ -20,34 +26,36 @@ pub(super) async fn check(location: &Location) -> Outcome {
         Err(refusal) => return Err(refusal.into()),
     };
 
-    let newest_delta = chain.deltas.last().map(|delta| &delta.object);
-    for snapshot in [Some(&chain.base), newest_delta].into_iter().flatten() {
-        read_both_ends(store, snapshot).await?;
-        let header = check_header(store, &snapshot.key).await?;
-        header.map_err(|failure| format!("{}: {failure}", snapshot.key))?;
+    if let Some(snapshot) = missing_parts(&listing, parts, clock::now()) {
+        return Err(format!("segments of {snapshot} are missing").into());
     }
 
-    if let Err(ambiguity) = listing.require_unambiguous() {
-        return warning(ambiguity.to_string());
+    let deltas = chain.deltas.iter().map(|delta| &delta.object);
+    let snapshots: Vec<&Object> = deltas.chain([&chain.base]).collect();
+    for batch in snapshots.chunks(PARALLEL_READS) {
+        try_join_all(batch.iter().map(|snapshot| open(store, snapshot))).await?;
     }
+
     Ok(format!(
         "the newest chain reaches revision {}; `druid verify` checks its content",
         chain.to
     ))
 }
 
-async fn read_both_ends(store: &dyn Store, snapshot: &Object) -> Result<(), StoreError> {
-    let key = snapshot.key.to_string();
+/// Reads the last byte and the encryption header of a snapshot.
+async fn open(store: &dyn Store, snapshot: &Object) -> Result<(), Failure> {
+    let key = &snapshot.key;
     let last = snapshot.bytes.unwrap_or(0).saturating_sub(1);
-
-    for offset in [0, last] {
-        if store.get(&key, offset..offset + 1).await?.is_empty() {
-            return Err(StoreError {
-                verb: "read",
-                object: key,
-                kind: ErrorKind::Other("the object is shorter than its listed size".to_owned()),
-            });
-        }
+    if store
+        .get(&key.to_string(), last..last + 1)
+        .await?
+        .is_empty()
+    {
+        return Err(format!("{key} is shorter than its listed size").into());
     }
-    Ok(())
+
+    let header = check_header(store, key).await?;
+    header
+        .map(drop)
+        .map_err(|failure| format!("{key}: {failure}").into())
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use druid_backup_core::codec::Codec;
+use druid_backup_core::leftovers::Parts;
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::{Key, Name, UnixSeconds};
 use druid_backup_core::versions::Versioning;
@@ -95,6 +96,7 @@ pub(super) struct Scratch {
     /// The store without encryption.
     location: Location,
     keys: Option<Keys>,
+    parts: Parts,
     /// The key of the scratch snapshot. It is beside the real ones, so the same permissions and rules apply to it.
     key: String,
     /// The key of a small object, which is uploaded in one request like a delta snapshot or a timeline record.
@@ -109,7 +111,7 @@ struct Snapshot {
 }
 
 impl Scratch {
-    pub(super) fn new(location: Location, keys: Option<Keys>) -> Self {
+    pub(super) fn new(location: Location, keys: Option<Keys>, parts: Parts) -> Self {
         let (prefix, id) = (location.prefix.to_list(), random_number());
         let key = format!("{prefix}v2/check-store-{id:016x}");
         let report = StoreReport {
@@ -119,6 +121,7 @@ impl Scratch {
         Self {
             location,
             keys,
+            parts,
             key,
             record_key: format!("{prefix}timelines/check-store-{id:016x}"),
             report,
@@ -269,17 +272,28 @@ impl Scratch {
 
     async fn timelines(&self) -> Outcome {
         let store = self.location.store.as_ref();
-        match put_bytes(store, &self.record_key, Bytes::from_static(b"{}\n")).await {
-            Ok(()) => Ok("records can be written".to_owned()),
-            Err(error) if matches!(error.kind, ErrorKind::Denied(_)) => warning(format!(
-                "{error}; only a restore of the latest backup works without timelines"
-            )),
-            Err(error) => Err(error.into()),
+        let Err(error) = put_bytes(store, &self.record_key, Bytes::from_static(b"{}\n")).await
+        else {
+            return Ok("records can be written".to_owned());
+        };
+
+        // Once a store has records, every restore by the sidecar adds one.
+        let (listing, _) = self.location.complete_listing().await?;
+        let has_records = listing.timelines().all().iter().any(|it| it.is_recorded);
+        if has_records || !matches!(error.kind, ErrorKind::Denied(_)) {
+            return Err(error.into());
         }
+        warning(format!(
+            "{error}; only a restore of the latest backup works without timelines"
+        ))
     }
 
     async fn backups(&self) -> Outcome {
-        backups::check(&self.location.clone().with_keys(self.keys.as_ref())).await
+        backups::check(
+            &self.location.clone().with_keys(self.keys.as_ref()),
+            self.parts,
+        )
+        .await
     }
 
     async fn versioning(&mut self) -> Outcome {

@@ -136,6 +136,28 @@ async fn the_size_of_a_manifest_in_a_ceph_listing_is_replaced_once() {
     assert_eq!(request_lines(&server, "HEAD"), ["/b/p/large"]);
 }
 
+#[tokio::test]
+async fn a_lost_segment_is_told_from_an_outage() {
+    for is_lost in [true, false] {
+        let (_server, location) = swift(move |head| {
+            if head.starts_with("HEAD") {
+                ok(if is_lost { "two segments" } else { "single" })
+            } else if head.contains("marker=") {
+                ok("[]")
+            } else if head.contains("format=json") {
+                ok(r#"[{"name": "p/large/1", "bytes": 6}]"#)
+            } else {
+                error("503 Service Unavailable", "")
+            }
+        })
+        .await;
+
+        let failure = location.store.get("p/large", 0..10).await.unwrap_err();
+
+        assert_eq!(failure.is_unretrievable(), is_lost, "{failure}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_object_is_read_past_its_listed_size() {
     let root = tempfile::tempdir().unwrap();
