@@ -12,6 +12,9 @@ use super::DoctorInputs;
 const MAX_EVENTS: usize = 5;
 const MAX_AGE: SignedDuration = SignedDuration::from_hours(1);
 
+/// Kubernetes warns with these reasons while a new pod waits for its volume, for its Secrets, and for etcd.
+const START_REASONS: [&str; 3] = ["FailedScheduling", "FailedMount", "Unhealthy"];
+
 /// A pod that takes longer to become ready has not started normally.
 const MAX_NORMAL_START: SignedDuration = SignedDuration::from_mins(2);
 
@@ -45,7 +48,7 @@ pub(super) fn events(
         .filter(|it| it.type_.as_deref() == Some("Warning") && is_about(it, etcd))
         .filter_map(|it| Some((last_seen(it)?, it)))
         .filter(|(at, _)| now.duration_since(*at) <= MAX_AGE)
-        .filter(|(at, event)| !is_probe_failure_during_start(event, *at, pods))
+        .filter(|(at, event)| !is_from_normal_start(event, *at, pods))
         .collect();
     ours.sort_by(|(a, _), (b, _)| b.cmp(a));
     let warnings = ours
@@ -65,9 +68,9 @@ fn is_about(event: &Event, etcd: &str) -> bool {
     name == etcd || claim.is_some_and(|it| it.is_empty() || it.ends_with('-'))
 }
 
-/// The kubelet reports failed readiness probes in every start of a pod, because etcd needs a few seconds.
-fn is_probe_failure_during_start(event: &Event, seen_at: Timestamp, pods: &[Pod]) -> bool {
-    if event.reason.as_deref() != Some("Unhealthy") {
+/// Returns whether an Event only reports a wait that ended soon afterwards, when the pod became ready.
+fn is_from_normal_start(event: &Event, seen_at: Timestamp, pods: &[Pod]) -> bool {
+    if !START_REASONS.contains(&event.reason.as_deref().unwrap_or_default()) {
         return false;
     }
 
