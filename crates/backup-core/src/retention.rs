@@ -78,6 +78,13 @@ pub struct Clocks {
     pub store: Timestamp,
 }
 
+impl Clocks {
+    /// Returns the earlier of the two times, so that one fast clock cannot make an object look older than it is.
+    pub fn earlier(self) -> Timestamp {
+        self.host.min(self.store)
+    }
+}
+
 impl From<Timestamp> for Clocks {
     fn from(now: Timestamp) -> Self {
         Self {
@@ -122,7 +129,7 @@ pub fn decide(listing: &Listing, policy: &Policy, now: Clocks) -> Vec<Deletion> 
     let is_inherited = |it: &&Object| inherited.contains(&timelines.owner(&it.key));
     let (own, others): (Vec<&Object>, Vec<&Object>) =
         listing.all_snapshots().partition(is_inherited);
-    let earlier_clock = now.host.min(now.store);
+    let earlier_clock = now.earlier();
     let expired = timelines.populated().filter(|it| {
         is_redundant(listing, it, earlier_clock) || has_expired(listing, it, policy, earlier_clock)
     });

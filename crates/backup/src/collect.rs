@@ -118,8 +118,7 @@ impl Collector {
         }
         let mut absent = None;
         let uploaded = |it: &Key| find(&listed, &it.to_string())?.uploaded;
-        for part in leftovers::decide(listing, self.parts, uploaded, clocks.host.min(clocks.store))
-        {
+        for part in leftovers::decide(listing, self.parts, uploaded, clocks.earlier()) {
             // Swift's listings can lag, and a snapshot that they omit still needs its parts.
             let mut snapshot = part.clone();
             snapshot.part = None;

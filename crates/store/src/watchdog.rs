@@ -14,7 +14,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::encryption::Keys;
 use crate::{Body, ErrorKind, Listed, Store, StoreFuture};
 
-/// The limit for a job that consists of many requests. Each request has its own timeouts and retries, which end sooner.
+/// The limit for a job that consists of many requests. It also ends a request whose own retries would take longer.
 const MAX_JOB_STALL: Duration = Duration::from_mins(10);
 
 /// Cancels work that reports no progress for too long. Clones report to the same watchdog.

@@ -88,12 +88,13 @@ fn timeline_is_selected_and_the_advised_bump_clears_all_timelines() {
 fn documented_examples_run() {
     let workdir = Workdir::genuine();
     let store = [("s3://my-bucket/production", "store")];
+    let member = [store[0], ("$RAFT_INDEX", "$(date +%s000000)")];
     for (name, command) in [
         (
             "restored.etcd",
             example("guides/restore.md", "restored.etcd", &store),
         ),
-        ("m0.etcd", example("guides/restore.md", "m0.etcd", &store)),
+        ("m0.etcd", example("guides/restore.md", "m0.etcd", &member)),
         (
             "earlier.etcd",
             example("guides/restore.md", "earlier.etcd", &store),

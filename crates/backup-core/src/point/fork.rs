@@ -67,11 +67,7 @@ pub fn require_headroom(destination: &Listing, bumped: Revision) -> Result<(), F
 /// Returns whether a restore can do without the record of its `new` timeline: the store has never had a record, and the
 /// restore includes its last revision. The bumped snapshot then supersedes no write that it lacks.
 pub fn needs_no_record(destination: &Listing, new: &Timeline) -> bool {
-    let has_records = destination
-        .timelines()
-        .all()
-        .iter()
-        .any(|it| it.is_recorded);
+    let has_records = destination.timelines().has_records();
     let is_lossless =
         new.fork_revision().is_some() && new.fork_revision() >= destination.timeline().last();
     !has_records && is_lossless && new.reason() == Some(Reason::Restore)

@@ -48,11 +48,10 @@ impl TimeWarning {
         found: Revision,
     ) -> Option<Self> {
         let all = || listing.snapshots().iter();
-        let is_delta = |it: &&Object| it.key.name.kind() != Kind::Full;
         let delta_with = |revision| {
             known
                 .usable(listing)
-                .filter(is_delta)
+                .filter(|it| is_delta(it))
                 .find(|it| (first(it)..=last(it)).contains(&revision))
         };
         let before = delta_with(found).or_else(|| listing.bases().find(|it| last(it) <= found))?;
@@ -62,9 +61,11 @@ impl TimeWarning {
             |it: &Object, time: Timestamp| time.duration_since(listing.date(it)) > NAME_PRECISION;
         // A snapshot compaction gives an old revision a new date, so a full snapshot cannot contradict a delta.
         let mut earlier =
-            all().filter(|it| last(it) < first(before) && (is_delta(it) || !is_delta(&before)));
+            all().filter(|it| last(it) < first(before) && (is_delta(it) || !is_delta(before)));
         let steps_back = earlier.any(|it| precedes(before, listing.date(it)));
-        let mut later = all().filter(is_delta).filter(|it| first(it) > found.next());
+        let mut later = all()
+            .filter(|it| is_delta(it))
+            .filter(|it| first(it) > found.next());
         let suspect = (after.into_iter().chain([before]))
             .find(|it| listing.skewed_upload_time(&it.key.name).is_some())
             .or((steps_back || has_later_twin(listing, before, target)).then_some(before))
@@ -79,7 +80,7 @@ impl TimeWarning {
             .filter(|it| last(it) == last(before))
             .map(|it| listing.date(it))
             .min();
-        if !is_delta(&before) && oldest.map(Timestamp::as_second) == Some(target.as_second()) {
+        if !is_delta(before) && oldest.map(Timestamp::as_second) == Some(target.as_second()) {
             return Some(Self::SameSecond);
         }
         if let Some(after) = after {
@@ -101,10 +102,13 @@ impl TimeWarning {
     }
 }
 
+fn is_delta(object: &Object) -> bool {
+    object.key.name.kind() != Kind::Full
+}
+
 /// Returns whether another writer stored the end of a delta much later, and after the target. One of the two clocks was then
 /// wrong. At the start of a history, no earlier snapshot shows which.
 fn has_later_twin(listing: &Listing, snapshot: &Object, target: Timestamp) -> bool {
-    let is_delta = |object: &Object| object.key.name.kind() != Kind::Full;
     let is_later_twin = |twin: &Object| {
         let date = listing.date(twin);
         is_delta(twin)

@@ -99,6 +99,11 @@ impl Timelines {
         &self.all
     }
 
+    /// Returns whether any timeline has a record in the store.
+    pub fn has_records(&self) -> bool {
+        self.all.iter().any(|it| it.is_recorded)
+    }
+
     /// Returns the timelines that have snapshots, oldest first.
     pub fn populated(&self) -> impl DoubleEndedIterator<Item = &Timeline> {
         self.all.iter().filter(|it| it.extent.is_some())

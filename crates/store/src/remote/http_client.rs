@@ -95,7 +95,7 @@ pub(super) async fn exchange(
 
 /// Returns a body that reports progress whenever the connection takes a piece of it.
 fn reporting_body(mut content: Bytes, watchdog: Watchdog) -> reqwest::Body {
-    // Only this kind of body has a known length, which a request without `Content-Length` needs.
+    // A stream has no known length, so small content stays in memory: its request may lack a `Content-Length` header.
     if content.len() <= PROGRESS_BYTES {
         return content.into();
     }

@@ -71,8 +71,8 @@ impl Protocol for Swift {
         )
     }
 
-    /// A server that misses a segment stalls, drops the connection or reports a conflict. Only the segments tell that damage
-    /// from an outage, in which a restore must not fall back to an older snapshot.
+    /// A server that misses a segment stalls, drops the connection or reports a conflict. An outage looks the same, but a
+    /// restore must not fall back to an older snapshot during an outage, so a failed read checks the segments.
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ErrorKind> {
         let failure = match read_range(&self.http, self.read(Method::GET, key), range).await {
             Ok(content) => return Ok(content),

@@ -279,8 +279,7 @@ impl Scratch {
 
         // Once a store has records, every restore by the sidecar adds one.
         let (listing, _) = self.location.complete_listing().await?;
-        let has_records = listing.timelines().all().iter().any(|it| it.is_recorded);
-        if has_records || !matches!(error.kind, ErrorKind::Denied(_)) {
+        if listing.timelines().has_records() || !matches!(error.kind, ErrorKind::Denied(_)) {
             return Err(error.into());
         }
         warning(format!(
