@@ -2,12 +2,15 @@
 //!
 //! On GCS, etcd-backup-restore uploads parts, composes them into the object and leaves them behind. On Swift, the
 //! object is a manifest and the parts are its content. On both, an interrupted upload leaves orphaned parts.
+//!
+//! A part is deleted only if no snapshot needs it: either its snapshot is complete and has its own copy of the content,
+//! or its snapshot does not exist and no upload can still be in progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::listing::Listing;
+use super::listing::{Listing, Object};
 use super::names::{Key, Name};
 
 /// How upload parts relate to the finished object.
@@ -27,48 +30,68 @@ const MAX_LISTING_LAG: SignedDuration = SignedDuration::from_mins(10);
 
 /// Returns a snapshot of the newest chain that has lost some, but not all, of the parts that it references.
 pub fn missing_parts(listing: &Listing, parts: Parts, now: Timestamp) -> Option<&Key> {
-    let mut sizes = BTreeMap::<&Name, u64>::new();
-    for part in listing.parts().iter().filter(|_| parts == Parts::Content) {
-        *sizes.entry(&part.key.name).or_default() += part.bytes.unwrap_or_default();
+    if parts == Parts::Copied {
+        return None;
     }
+
+    let mut bytes_in_parts = BTreeMap::<&Name, u64>::new();
+    for part in listing.parts() {
+        *bytes_in_parts.entry(&part.key.name).or_default() += part.bytes.unwrap_or_default();
+    }
+
     let (base, deltas) = listing.tail();
-    let mut settled = base
-        .into_iter()
-        .chain(deltas)
-        .filter(|it| now.duration_since(listing.date(it)) > MAX_LISTING_LAG);
-    settled
-        .find(|it| {
-            sizes
-                .get(&it.key.name)
-                .is_some_and(|sum| Some(*sum) < it.bytes)
-        })
-        .map(|it| &it.key)
+    for snapshot in base.into_iter().chain(deltas) {
+        if now.duration_since(listing.date(snapshot)) > MAX_LISTING_LAG
+            && let Some(&found) = bytes_in_parts.get(&snapshot.key.name)
+            && let Some(expected) = snapshot.bytes
+            && found < expected
+        {
+            return Some(&snapshot.key);
+        }
+    }
+    None
 }
 
-/// Returns the parts to delete. Nothing is deleted unless the store has a readable full snapshot.
+/// Returns the parts to delete. Nothing is deleted unless the selected timeline has a readable full snapshot.
+///
+/// A listing that lags can omit a snapshot whose parts it shows. With [`Parts::Content`], the caller must therefore
+/// confirm that the snapshot does not exist before it deletes a part.
 pub fn decide(
     listing: &Listing,
     parts: Parts,
-    uploaded: impl Fn(&Key) -> Option<Timestamp>,
+    upload_time: impl Fn(&Key) -> Option<Timestamp>,
     now: Timestamp,
 ) -> Vec<Key> {
-    if !listing.bases().any(super::listing::Object::readable) {
+    if !listing.bases().any(Object::readable) {
         return Vec::new();
     }
-    let completed: BTreeSet<&Name> = listing.all_snapshots().map(|it| &it.key.name).collect();
-    let is_deletable = |key: &Key| {
-        // A copy, or a delta that has waited for the store, is uploaded long after the time in its name.
-        let named = key.name.created().time();
-        let old =
-            now.duration_since(uploaded(key).unwrap_or(named).max(named)) > MAX_UPLOAD_DURATION;
-        match (completed.contains(&key.name), parts) {
-            (true, Parts::Copied) => true,
-            (true, Parts::Content) => false,
-            (false, Parts::Copied | Parts::Content) => old,
+
+    let completed: BTreeSet<&Name> = listing
+        .all_snapshots()
+        .map(|snapshot| &snapshot.key.name)
+        .collect();
+
+    let mut deletable = Vec::new();
+    for part in listing.parts() {
+        let is_needed = if completed.contains(&part.key.name) {
+            parts == Parts::Content
+        } else {
+            may_be_uploading(&part.key, upload_time(&part.key), now)
+        };
+        if !is_needed {
+            deletable.push(part.key.clone());
         }
-    };
-    let keys = listing.parts().iter().map(|it| &it.key);
-    keys.filter(|it| is_deletable(it)).cloned().collect()
+    }
+    deletable
+}
+
+/// Returns whether a part without a snapshot may belong to an upload in progress. A copy, or a delta that has waited for
+/// the store, is uploaded long after the time in its name, so the later of the two times counts.
+fn may_be_uploading(part: &Key, uploaded: Option<Timestamp>, now: Timestamp) -> bool {
+    let time_in_name = part.name.created().time();
+    let last_activity = uploaded.unwrap_or(time_in_name).max(time_in_name);
+
+    now.duration_since(last_activity) <= MAX_UPLOAD_DURATION
 }
 
 #[cfg(test)]

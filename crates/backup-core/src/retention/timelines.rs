@@ -1,0 +1,159 @@
+//! Retention of whole [timelines](crate::timeline).
+//!
+//! | Timeline | Its snapshots are deleted |
+//! |---|---|
+//! | The *own history*: the selected timeline, and the ancestors whose every write it contains | individually, by the policy |
+//! | A failed restore with a fork revision | after [`FAILED_RESTORE_GRACE`] |
+//! | Any other timeline of another Etcd | never |
+//! | Any other timeline | all at once, after [`ABANDONED_RETENTION`] or more |
+//!
+//! A timeline outside the own history is called *abandoned*. It may hold the only copy of some writes, such as those
+//! that a point-in-time restore has undone.
+
+use jiff::Timestamp;
+
+use super::{ABANDONED_RETENTION, FAILED_RESTORE_GRACE, Policy};
+use crate::listing::{Listing, Object};
+use crate::names::Key;
+use crate::timeline::{Reason, Timeline, TimelineId, Timelines};
+
+/// All snapshots of a store, in the order of [`Listing::all_snapshots`].
+pub(super) struct PartitionedSnapshots<'a> {
+    pub(super) own_history: Vec<&'a Object>,
+    pub(super) abandoned: Vec<&'a Object>,
+}
+
+pub(super) fn partition_snapshots(listing: &Listing) -> PartitionedSnapshots<'_> {
+    let own_timelines = own_history(listing);
+    let (own_history, abandoned) = listing
+        .all_snapshots()
+        .partition(|snapshot| own_timelines.contains(&listing.timelines().owner(&snapshot.key)));
+
+    PartitionedSnapshots {
+        own_history,
+        abandoned,
+    }
+}
+
+/// Returns the selected timeline and the ancestors whose every write it contains.
+pub(super) fn own_history(listing: &Listing) -> Vec<TimelineId> {
+    let selected = listing.timeline();
+    let active = listing.timelines().active();
+
+    let mut history = vec![selected.id];
+    let mut child = selected;
+    for parent in listing.timelines().lineage(selected.id).skip(1) {
+        // Another cluster may need the parent for its own restore.
+        let is_used_elsewhere =
+            parent.has_other_writer(selected.writer()) || active.contains(&parent);
+        if is_used_elsewhere || !continues_without_loss(child, parent) {
+            break;
+        }
+
+        history.push(parent.id);
+        child = parent;
+    }
+    history
+}
+
+/// Returns whether `child` has every write of `parent`, and druid itself has moved the cluster from one to the other. A
+/// fork revision that was only found by a comparison with etcd is not sufficient.
+fn continues_without_loss(child: &Timeline, parent: &Timeline) -> bool {
+    let forked_at_end = child
+        .fork_revision()
+        .is_some_and(|fork| parent.last() <= Some(fork));
+    let was_restored =
+        child.starting_restore().is_some() || child.reason().is_some_and(Reason::is_bumped);
+    let returned_to_v2 = child.reason() == Some(Reason::Resumed);
+
+    forked_at_end && (was_restored || returned_to_v2)
+}
+
+/// Returns the timelines that have expired as a whole. The result applies only to [`PartitionedSnapshots::abandoned`].
+pub(super) fn expired(listing: &Listing, policy: &Policy, now: Timestamp) -> Vec<TimelineId> {
+    listing
+        .timelines()
+        .populated()
+        .filter(|timeline| {
+            is_expired_failed_restore(listing, timeline, now)
+                || is_past_retention(listing, timeline, policy, now)
+        })
+        .map(|timeline| timeline.id)
+        .collect()
+}
+
+/// The snapshot of a failed restore is deleted early, because etcd-backup-restore would prefer it for its high revision.
+///
+/// The fork revision shows that the snapshot only repeats a state of its parent. Without a fork revision, the data came
+/// from outside the store, and is kept like any abandoned timeline.
+fn is_expired_failed_restore(listing: &Listing, timeline: &Timeline, now: Timestamp) -> bool {
+    let is_past_grace = timeline
+        .extent
+        .as_ref()
+        .is_some_and(|extent| now.duration_since(extent.written) > FAILED_RESTORE_GRACE);
+
+    is_past_grace
+        && timeline.id != listing.timeline().id
+        && timeline.fork_revision().is_some()
+        && listing.timelines().is_failed_restore(timeline)
+}
+
+/// Returns whether a snapshot belongs to a failed restore. The caller deletes such a snapshot only after it has verified
+/// the whole chain that replaces it.
+pub fn is_of_failed_restore(listing: &Listing, snapshot: &Key) -> bool {
+    let timelines = listing.timelines();
+    let owner = timelines.get(timelines.owner(snapshot));
+    owner.is_some_and(|timeline| timelines.is_failed_restore(timeline))
+}
+
+/// An abandoned timeline is kept for the longest of all retention periods, so that a mistaken restore can be undone. The
+/// period starts with the timeline's last snapshot or with its replacement, whichever is later.
+fn is_past_retention(
+    listing: &Listing,
+    abandoned: &Timeline,
+    policy: &Policy,
+    now: Timestamp,
+) -> bool {
+    if abandoned.has_other_writer(listing.timeline().writer()) {
+        return false;
+    }
+
+    let retention = ABANDONED_RETENTION.max(policy.window).max(policy.deltas);
+    let abandoned_at =
+        last_written_at(listing, abandoned).max(replaced_at(listing.timelines(), abandoned, now));
+    abandoned_at.is_some_and(|time| now.duration_since(time) > retention)
+}
+
+/// Returns the latest time that any clock gives for the end of a timeline, so that a slow clock shortens no retention.
+fn last_written_at(listing: &Listing, timeline: &Timeline) -> Option<Timestamp> {
+    let extent = timeline.extent.as_ref()?;
+    let time_in_name = extent.newest.created().time();
+    let uploaded = listing
+        .skewed_upload_time(&extent.newest)
+        .unwrap_or(time_in_name);
+
+    Some(extent.written.max(time_in_name).max(uploaded))
+}
+
+/// Returns when the next timeline with snapshots started. If its record is unreadable, the result is `now`, so that the
+/// abandoned timeline is kept.
+fn replaced_at(timelines: &Timelines, abandoned: &Timeline, now: Timestamp) -> Option<Timestamp> {
+    let replacement = timelines
+        .populated()
+        .find(|timeline| timeline.id > abandoned.id)?;
+    let started = replacement.created().max(timelines.started(replacement));
+
+    Some(started.unwrap_or(now))
+}
+
+/// Returns the timelines whose records are no longer needed, because they precede the selected timeline and every
+/// timeline with snapshots. A store without snapshots keeps all its records.
+pub fn obsolete_records(listing: &Listing) -> impl Iterator<Item = &Timeline> {
+    let timelines = listing.timelines();
+    let oldest_populated = timelines.populated().next();
+    let oldest_needed = oldest_populated.map(|timeline| timeline.id.min(listing.timeline().id));
+
+    timelines.all().iter().filter(move |timeline| {
+        timeline.is_recorded && oldest_needed.is_some_and(|oldest| timeline.id < oldest)
+    })
+}
