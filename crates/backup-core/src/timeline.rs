@@ -1,8 +1,39 @@
 //! Timelines: the identity of a history. A revision number alone identifies nothing, because a cluster that was set
 //! back reuses it for different data.
 //!
-//! A timeline starts with a full snapshot, so a snapshot chain never spans two timelines. Snapshot names have no room
-//! for a timeline ID, so the key of the timeline's record assigns the snapshots:
+//! # Invariant
+//!
+//! The snapshots of one history never extend or supersede those of another. A restore therefore does not mix two
+//! histories, and garbage collection does not delete the only copy of a write because another history has reached a higher
+//! revision. The invariant holds for three reasons:
+//!
+//! 1. Every snapshot belongs to exactly one timeline, and every timeline starts with a full snapshot, so a snapshot chain
+//!    never spans two timelines.
+//! 2. A cluster writes to an existing timeline only with evidence that it continues that history. Any other cluster
+//!    starts a new timeline: see [`super::writer::locate`].
+//! 3. Stores have no locks, so two copies of one cluster can both pass that check, and share a timeline until an
+//!    [audit](super::writer::audit) separates them. An audit precedes the snapshotter's full snapshots and garbage
+//!    collections, which are the steps that supersede or delete data.
+//!
+//! Starting a timeline deletes nothing. The snapshots of an abandoned timeline stay in place, because immutable buckets
+//! forbid moving them, until [retention](super::retention) expires them.
+//!
+//! # Terms
+//!
+//! | Term | Meaning |
+//! |---|---|
+//! | record | The JSON object in the store that describes a timeline: [`Record`] |
+//! | writer | The Etcd resource that has started a timeline. `druid snapshot` records none |
+//! | fork revision | The last revision that a timeline is proven to share with its parent |
+//! | bump | A restore's jump to a revision above all that clients may have seen: [`REVISION_BUMP`] |
+//! | origin | The description of a restore, which druid stores in the restored database: [`Origin`] |
+//! | populated | A timeline that has snapshots. A record alone does not make a timeline the current one |
+//! | active | A timeline to which a cluster may still write: see [`activity`] |
+//! | current | The newest active timeline, which a restore normally uses: see [`selection`] |
+//!
+//! # Layout
+//!
+//! Snapshot names have no room for a timeline ID, so the key of the timeline's record assigns the snapshots:
 //!
 //! ```text
 //! <prefix>/timelines/<id>.from-<revision>.json   owns the snapshots in v2/ from that revision on
@@ -12,12 +43,10 @@
 //! A timeline uses `v2/` only if its revisions are above all others there, as after a revision bump. Revisions in `v2/`
 //! therefore stay unique, and etcd-backup-restore, which ignores `timelines/`, restores the newest timeline of `v2/`.
 //! Snapshots that no record claims belong to [`TimelineId::INITIAL`]. Records are written once and never changed.
-//!
-//! [`Timelines`] selects the timeline to restore, and [`super::writer`] the timeline to write.
-//!
-//! The snapshots of an abandoned timeline stay in place, because immutable buckets forbid moving them.
 
+mod activity;
 mod fingerprint;
+mod selection;
 mod set;
 mod standing;
 
@@ -34,7 +63,8 @@ use super::names::{Layout, Name, Prefix};
 use super::origin::Origin;
 pub use super::timeline_id::{DIRECTORY, ParseTimelineError, TimelineId, TimelineSelector};
 pub use fingerprint::TaskFingerprint;
-pub use set::{REVISION_BUMP, SelectError, Timelines};
+pub use selection::SelectError;
+pub use set::{REVISION_BUMP, Timelines};
 pub use standing::{Conflict, Standing};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -199,6 +229,8 @@ impl Timeline {
             is_recorded: true,
             ..Self::INITIAL
         };
+
+        // The round trip rejects another directory, and another spelling of the revision.
         (timeline.record_key(prefix) == key).then_some(timeline)
     }
 
@@ -251,37 +283,45 @@ impl Timeline {
         self.record.as_ref()?.origin
     }
 
-    /// Returns the origin if this is the first timeline after that restore.
+    /// Returns the origin if this is the first timeline after that restore. The origin stays in the database, so the
+    /// cluster's later timelines record it too.
     pub(super) fn starting_restore(&self) -> Option<Origin> {
-        self.origin().filter(|it| {
-            self.parent() == Some(it.timeline) && self.fork_revision() == Some(it.revision)
-        })
+        let origin = self.origin()?;
+        let forks_at_restored_revision =
+            self.parent() == Some(origin.timeline) && self.fork_revision() == Some(origin.revision);
+
+        forks_at_restored_revision.then_some(origin)
     }
 
     /// Returns whether the timeline has only the snapshot that its restore stored, which is dated like the record. No
     /// cluster is known to have run on it.
     pub fn is_unclaimed(&self) -> bool {
-        let named = self.extent.as_ref().map(|it| it.newest.created().time());
-        self.reason().is_some_and(Reason::is_bumped)
-            && self.last() == self.bumped_to()
-            && named.map(Timestamp::as_second) == self.created().map(Timestamp::as_second)
+        let (Some(record), Some(extent)) = (&self.record, &self.extent) else {
+            return false;
+        };
+
+        let ends_at_bump = self.last() == self.bumped_to();
+        let is_dated_like_record =
+            extent.newest.created().time().as_second() == record.created.as_second();
+        record.reason.is_bumped() && ends_at_bump && is_dated_like_record
     }
 
     /// Returns the key and a digest of the record. Encrypted full snapshots carry both, and thereby authenticate the record.
     /// The digest's input is a stored format.
     pub fn record_digest(&self) -> [String; 2] {
-        let fields = self.record.as_ref().map(|it| {
+        let fields = self.record.as_ref().map(|record| {
             (
-                it.reason,
-                it.parent,
-                it.fork_revision,
-                it.created,
-                &it.cluster,
-                &it.writer,
-                Vec::from_iter(&it.others),
+                record.reason,
+                record.parent,
+                record.fork_revision,
+                record.created,
+                &record.cluster,
+                &record.writer,
+                Vec::from_iter(&record.others),
                 self.bumped_to(),
             )
         });
+
         let digest = Sha256::digest(serde_json::json!(fields).to_string());
         [self.record_key(&Prefix::default()), hex(&digest)]
     }
@@ -290,12 +330,19 @@ impl Timeline {
     pub fn bumped_to(&self) -> Option<Revision> {
         match self.placement {
             Placement::Shared { first } if self.reason()?.is_bumped() => Some(first),
+            // `druid restore` starts no timeline itself, so only the origin has its bump.
             Placement::Shared { .. } | Placement::Separate => self.starting_restore()?.bumped_to,
         }
     }
 
-    /// Returns whether the record names a writer other than `writer`.
+    /// Returns whether the record names a writer other than `writer`. A timeline without a recorded writer never counts
+    /// as that of another Etcd.
     pub fn has_other_writer(&self, writer: Option<&str>) -> bool {
-        self.writer().is_some_and(|it| Some(it) != writer)
+        self.writer()
+            .is_some_and(|recorded| Some(recorded) != writer)
+    }
+
+    fn has_same_cluster_and_writer(&self, other: &Self) -> bool {
+        self.cluster() == other.cluster() && self.writer() == other.writer()
     }
 }

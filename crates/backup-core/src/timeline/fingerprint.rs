@@ -13,12 +13,8 @@ pub struct TaskFingerprint(u64);
 impl TaskFingerprint {
     pub fn new(name: &str, target: &str) -> Self {
         let digest = Sha256::digest(format!("{name} {target}"));
-        Self(
-            digest
-                .into_iter()
-                .take(6)
-                .fold(0, |sum, it| sum << 8 | u64::from(it)),
-        )
+        let first_48_bits = digest.into_iter().take(6);
+        Self(first_48_bits.fold(0, |number, byte| number << 8 | u64::from(byte)))
     }
 }
 

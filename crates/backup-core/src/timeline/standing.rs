@@ -85,15 +85,22 @@ impl Standing {
 fn conflict(timelines: &Timelines, own: TimelineId) -> Option<Conflict> {
     // A timeline takes effect with its first snapshot.
     let timeline = timelines.get(own).filter(|it| it.extent.is_some())?;
-    let active = timelines.active().into_iter();
-    let others: Vec<TimelineId> = active
-        .filter(|it| !timelines.is_same_history(it, timeline))
-        .map(|it| it.id)
+
+    let others: Vec<TimelineId> = timelines
+        .active()
+        .into_iter()
+        .filter(|active| !timelines.is_same_history(active, timeline))
+        .map(|active| active.id)
         .collect();
     if !others.is_empty() {
         return Some(Conflict::TwoWriters { own, others });
     }
-    let highest = timelines.highest_shared().filter(|it| it.id != own)?;
+
+    // etcd-backup-restore restores the highest revision in `v2/`, even if its timeline is inactive.
+    let highest = timelines.highest_shared()?;
+    if highest.id == own {
+        return None;
+    }
     Some(Conflict::BehindStore {
         own,
         other: highest.id,

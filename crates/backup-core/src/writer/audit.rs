@@ -3,14 +3,16 @@
 //!
 //! A former leader and the compaction Job also write to the timeline, so an unexpected snapshot is compared with etcd.
 //!
-//! Backup stores have no common locking, so a second writer is detected, not prevented.
+//! Backup stores have no common locking, so a second writer is detected, not prevented. The cluster that detects
+//! the other starts a timeline with the reason `SecondWriter`. That record makes the other cluster leave too, so that
+//! neither supersedes the snapshots on the timeline that they shared.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use druid_etcd_format::Revision;
 use jiff::{SignedDuration, Timestamp};
 
-use super::locate::{Cluster, Evidence, Probe, may_resume};
+use super::locate::{Cluster, Evidence, Probe, may_return_to_v2};
 use crate::history::History;
 use crate::listing::Listing;
 use crate::names::{Kind, Name};
@@ -28,8 +30,8 @@ const MAX_REPLACEMENTS_PER_HOUR: usize = 2;
 
 /// Returns the interval between audits. In a large store, most are [spot checks](super::spot_check).
 pub fn period(delta_period: Option<SignedDuration>) -> SignedDuration {
-    delta_period.map_or(MAX_PERIOD, |it| {
-        it.saturating_mul(3).clamp(MIN_PERIOD, MAX_PERIOD)
+    delta_period.map_or(MAX_PERIOD, |period| {
+        period.saturating_mul(3).clamp(MIN_PERIOD, MAX_PERIOD)
     })
 }
 
@@ -40,10 +42,13 @@ pub struct Audit {
     origin: Option<Origin>,
     /// The cluster's revision when it was located.
     located_at: Option<Revision>,
+    /// The snapshots that this writer has announced, or has accepted from an earlier listing.
     known: BTreeSet<Name>,
     /// The revisions at which this cluster or the compaction Job may store a full snapshot.
     boundaries: BTreeSet<Revision>,
+    /// Distinguishes a timeline that has lost all snapshots from a new one.
     had_snapshots: bool,
+    /// When the verdict was last [`Verdict::Claim`].
     claimed_at: Option<Timestamp>,
     /// The bases of the chains that have recently needed a replacement, and when that was found.
     replaced: BTreeMap<Option<Name>, Timestamp>,
@@ -77,7 +82,7 @@ impl Audit {
         audit
     }
 
-    /// Announces a snapshot before its upload.
+    /// Announces a snapshot before its upload, because a concurrent audit can list it before the upload returns.
     pub fn expect(&mut self, name: &Name) {
         self.boundaries.insert(name.last());
         self.known.insert(name.clone());
@@ -98,66 +103,98 @@ impl Audit {
         cluster: &Cluster,
         evidence: &Evidence,
     ) -> Result<Verdict, Probe> {
-        let (timelines, own) = (listing.timelines(), listing.timeline());
-        if !self.is_same_cluster(cluster)
-            || !timelines.admits(own, cluster.revision)
-            || timelines.is_continued_elsewhere(own)
-            || may_resume(timelines, own, cluster)
-        {
+        let now = cluster.author.now;
+        if self.must_relocate(listing, cluster) {
             return Ok(Verdict::Relocate);
         }
-        if timelines.is_disputed(own.id) {
+        if listing.timelines().is_disputed(listing.timeline().id)
+            || self.has_foreign_snapshot(listing, cluster, evidence)?
+        {
             return Ok(Verdict::Disputed);
         }
-        let newest_first = listing.snapshots().iter().rev().filter(|it| it.readable());
-        for object in newest_first
-            .filter(|it| !self.is_expected(&it.key.name))
-            .take(MAX_COMPARISONS)
-        {
-            if object.key.name.last() > cluster.revision
-                || evidence.compare(object, None)? == History::Other
-            {
-                return Ok(Verdict::Disputed);
-            }
-        }
+
+        // The state changes only from here on, so the caller can repeat the call after a probe.
         self.accept(listing);
+
         if self.had_snapshots && listing.newest().is_err() {
             return Ok(Verdict::Broken);
         }
-        if listing.tail_overlaps() && self.may_replace_chain(listing, cluster.author.now) {
+        if listing.tail_overlaps() && self.may_replace_chain(listing, now) {
             return Ok(Verdict::Overlapping);
         }
-        let now = cluster.author.now;
-        let is_superseded =
-            own.extent.is_some() && timelines.active().iter().all(|it| it.id != own.id);
-        // A claim has no effect while the clocks of the writers disagree, so it is not repeated at every audit.
-        if is_superseded
-            && self
-                .claimed_at
-                .is_none_or(|it| now.duration_since(it).abs() > MAX_PERIOD)
-        {
+        if self.is_claim_due(listing, now) {
             self.claimed_at = Some(now);
             return Ok(Verdict::Claim);
         }
         Ok(Verdict::Continue)
     }
 
-    pub fn is_same_cluster(&self, cluster: &Cluster) -> bool {
-        cluster.author.cluster == self.cluster
-            && cluster
-                .author
-                .origin
-                .is_none_or(|it| self.origin == Some(it))
-            && self
-                .located_at
-                .is_none_or(|it| cluster.log_reaches_back_to(it))
+    /// Returns whether the cluster's next snapshot belongs on another timeline.
+    fn must_relocate(&self, listing: &Listing, cluster: &Cluster) -> bool {
+        let timelines = listing.timelines();
+        let own = listing.timeline();
+
+        !self.is_same_cluster(cluster)
+            || !timelines.admits(own, cluster.revision)
+            || timelines.is_continued_elsewhere(own)
+            || may_return_to_v2(timelines, own, cluster)
     }
 
-    /// Returns whether a full snapshot may replace the newest chain because of a fault that can recur.
+    /// Returns whether etcd is still the cluster that was located. A restore can replace etcd's data while the snapshotter
+    /// keeps running, and can keep the cluster ID.
+    pub fn is_same_cluster(&self, cluster: &Cluster) -> bool {
+        // The origin is expensive to read, so most audits have none to compare.
+        let has_new_origin =
+            cluster.author.origin.is_some() && cluster.author.origin != self.origin;
+        let has_same_raft_log = self
+            .located_at
+            .is_none_or(|revision| cluster.log_reaches_back_to(revision));
+
+        cluster.author.cluster == self.cluster && !has_new_origin && has_same_raft_log
+    }
+
+    /// Returns whether one of the newest unexpected snapshots is proven to be of another history. A snapshot that cannot be
+    /// compared is accepted.
+    fn has_foreign_snapshot(
+        &self,
+        listing: &Listing,
+        cluster: &Cluster,
+        evidence: &Evidence,
+    ) -> Result<bool, Probe> {
+        let newest_first = listing.snapshots().iter().rev();
+        let unexpected = newest_first
+            .filter(|snapshot| snapshot.readable() && !self.is_expected(&snapshot.key.name));
+
+        for snapshot in unexpected.take(MAX_COMPARISONS) {
+            // The cluster was queried after the listing, so none of its own snapshots can be ahead of it.
+            let is_ahead_of_cluster = snapshot.key.name.last() > cluster.revision;
+            if is_ahead_of_cluster || evidence.compare(snapshot, None)? == History::Other {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns whether the timeline looks inactive although its cluster is running. An idle cluster stores no deltas, so
+    /// without a claim a restore could select another timeline until the next scheduled snapshot.
+    fn is_claim_due(&self, listing: &Listing, now: Timestamp) -> bool {
+        let own = listing.timeline();
+        let looks_inactive = own.extent.is_some() && !listing.timelines().is_active(own.id);
+
+        // A claim has no effect while the clocks of the writers disagree, so it is not repeated at every audit.
+        let was_claimed_recently = self
+            .claimed_at
+            .is_some_and(|claimed| now.duration_since(claimed).abs() <= MAX_PERIOD);
+        looks_inactive && !was_claimed_recently
+    }
+
+    /// Returns whether a full snapshot may replace the newest chain because of a fault that can recur, and if so, counts the
+    /// chain against [`MAX_REPLACEMENTS_PER_HOUR`]. A chain counts only once, so a failed replacement can be retried.
     pub fn may_replace_chain(&mut self, listing: &Listing, now: Timestamp) -> bool {
-        let base = listing.tail().0.map(|it| it.key.name.clone());
         self.replaced
             .retain(|_, found| now.duration_since(*found).abs() < SignedDuration::from_hours(1));
+
+        let base = listing.bases().next().map(|full| full.key.name.clone());
         if self.replaced.len() < MAX_REPLACEMENTS_PER_HOUR {
             self.replaced.insert(base.clone(), now);
         }
@@ -171,14 +208,19 @@ impl Audit {
         }
     }
 
-    /// Remembers the listed snapshots, and forgets those that garbage collection has deleted.
+    /// Expects the listed snapshots from now on, and drops those that garbage collection has deleted.
     fn accept(&mut self, listing: &Listing) {
-        let base = listing.bases().next().map(|it| it.key.name.last());
-        self.known.retain(|it| Some(it.last()) >= base);
-        self.boundaries.retain(|it| Some(*it) >= base);
-        self.had_snapshots |= !listing.snapshots().is_empty();
-        for object in listing.snapshots() {
-            self.expect(&object.key.name);
+        // The later entries stay even if they are not listed, because their uploads may be in progress.
+        if let Some(newest_full) = listing.bases().next() {
+            let base_revision = newest_full.key.name.last();
+            self.known.retain(|name| name.last() >= base_revision);
+            self.boundaries
+                .retain(|revision| *revision >= base_revision);
+        }
+
+        for snapshot in listing.snapshots() {
+            self.had_snapshots = true;
+            self.expect(&snapshot.key.name);
         }
     }
 }

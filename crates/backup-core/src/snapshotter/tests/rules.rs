@@ -324,12 +324,12 @@ fn revision_regression_is_detected_while_watching() {
 fn loss_of_unuploaded_revisions_is_detected() {
     let store = [full(5, at(-60), false), delta(6, 10, at(-30))];
     // etcd has fewer revisions than the spool, or different events.
-    for (revision, says) in [(r(11), None), (r(20), Some(WatchEnd::OtherHistory))] {
+    for (revision, watch_end) in [(r(11), None), (r(20), Some(WatchEnd::OtherHistory))] {
         let mut it = watching();
         it.on(spooled(11, 14, 10), at(1), 0);
         let asked = it.on(ask(1, RequestedSnapshot::Delta), at(2), 0);
         assert_eq!(asked, [Action::QueryRevision]);
-        let event = says.map_or(Event::RevisionReceived(revision), Event::WatchEnded);
+        let event = watch_end.map_or(Event::RevisionReceived(revision), Event::WatchEnded);
         let resurvey = [Action::CancelAll, Action::Survey];
         assert_eq!(it.on(event, at(2), 0), resurvey);
         let etcd = revision.get();

@@ -1,0 +1,64 @@
+//! Decides where a new timeline stores its snapshots.
+//!
+//! `v2/` is preferred, because etcd-backup-restore ignores `timelines/`. A timeline there owns every snapshot from its first
+//! revision on, so it may take only revisions that no other cluster has used or is about to use.
+
+use druid_etcd_format::Revision;
+
+use super::Cluster;
+use crate::timeline::{Placement, Reason, Timeline, Timelines};
+
+pub(super) fn for_new_timeline(
+    timelines: &Timelines,
+    reason: Reason,
+    parent: &Timeline,
+    cluster: &Cluster,
+) -> Placement {
+    if reason.suggests_second_writer() {
+        return Placement::Separate;
+    }
+
+    match first_free_revision_in_v2(timelines, parent, cluster) {
+        Some(first) => Placement::Shared { first },
+        None => Placement::Separate,
+    }
+}
+
+/// Returns whether the cluster of a separate timeline can return to `v2/`, where etcd-backup-restore finds it.
+pub(in crate::writer) fn may_return_to_v2(
+    timelines: &Timelines,
+    own: &Timeline,
+    cluster: &Cluster,
+) -> bool {
+    own.placement == Placement::Separate
+        && first_free_revision_in_v2(timelines, own, cluster).is_some()
+}
+
+/// Returns the revision from which a successor of `parent` may own `v2/`, if the cluster has reached that revision.
+fn first_free_revision_in_v2(
+    timelines: &Timelines,
+    parent: &Timeline,
+    cluster: &Cluster,
+) -> Option<Revision> {
+    // A restore replaces the current timeline, even if it continues an older one.
+    let replaced = if cluster.unrecorded_restore(timelines).is_some() {
+        timelines.current()
+    } else {
+        parent
+    };
+    let is_only_writer = matches!(timelines.active()[..], [only] if only.id == replaced.id);
+    if !is_only_writer {
+        return None;
+    }
+
+    // Another Etcd may continue its timeline later, even if that timeline is inactive now.
+    let highest = timelines.highest_shared();
+    if highest.is_some_and(|timeline| timeline.has_other_writer(cluster.writer())) {
+        return None;
+    }
+
+    let first_free = highest
+        .and_then(Timeline::last)
+        .map_or(Revision::FIRST, Revision::next);
+    (first_free <= cluster.revision).then_some(first_free)
+}
