@@ -6,7 +6,8 @@
 //! because it contains neither `v1/` nor `v2/`.
 //!
 //! A manifest lists all copied objects that still exist, so only the newest matters. Each manifest has its own key
-//! because some buckets forbid overwriting.
+//! because some buckets forbid overwriting. A manifest is written before the objects that it lists, so after an
+//! interrupted copy it also lists objects that have not arrived.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -48,10 +49,16 @@ pub struct Manifest {
 
 impl Manifest {
     /// Returns the newest snapshot of an unfinished copy, if the store has nothing as recent.
-    pub fn missing_end<'a>(&self, present: impl Iterator<Item = &'a Name>) -> Option<&Name> {
-        let position = |it: &Name| (it.created(), it.last());
-        let newest = self.snapshots.iter().max_by_key(|it| position(it))?;
-        (present.map(position).max() < Some(position(newest))).then_some(newest)
+    pub fn missing_end<'a>(&self, mut present: impl Iterator<Item = &'a Name>) -> Option<&Name> {
+        let recency = |name: &Name| (name.created(), name.last());
+        let newest_planned = self.snapshots.iter().max_by_key(|name| recency(name))?;
+
+        let has_arrived = present.any(|name| recency(name) >= recency(newest_planned));
+        if has_arrived {
+            None
+        } else {
+            Some(newest_planned)
+        }
     }
 
     /// Parses a manifest, ignoring invalid lines.

@@ -1,11 +1,19 @@
 //! Recognizes a destination that a cluster uses, by snapshots and timelines that the source never had.
+//!
+//! The source's listing does not show all that the source has had, because garbage collection deletes snapshots after
+//! they were copied. The [manifests](crate::copied) of both stores fill that gap. The destination's manifest lists the
+//! earlier copies in this direction. The source's manifest lists the copies into the source, which allows a migrated
+//! cluster to be copied back.
+//!
+//! A snapshot at the destination is *shared* if the source or either manifest lists it. Any other snapshot is the
+//! destination's *own*, unless a shared snapshot has superseded it. That exception covers the copies by tools that write
+//! no manifest.
 
 use thiserror::Error;
 
-use super::{Stores, not_final};
-use crate::listing::Listing;
-use crate::names::{Key, Name};
-use crate::timeline::{Timeline, TimelineId};
+use super::{Stores, comparable_names, snapshot_names};
+use crate::names::Key;
+use crate::timeline::{Timeline, TimelineId, Timelines};
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
@@ -49,130 +57,161 @@ impl OwnTimeline {
     }
 }
 
-/// Returns the destination's snapshots and timelines that the source never had, unless an earlier copy has superseded
-/// them. A copy supersedes older timelines that are abandoned, and the snapshots of its own timeline that precede it in
-/// both revision and time.
-pub(super) fn find(stores: &Stores<'_>) -> (Vec<Key>, Vec<OwnTimeline>) {
-    let source = stores.source.all_snapshots().map(|it| &it.key.name);
-    let manifests = [stores.source_manifest, stores.destination_manifest];
-    let known = not_final(source.chain(manifests.iter().flat_map(|it| &it.snapshots)));
-    let existing = stores.destination.all_snapshots().map(|it| &it.key);
-    let (copies, unknown): (Vec<&Key>, Vec<&Key>) =
-        existing.partition(|it| known.contains(&it.name.not_final()));
+/// What the destination has and the source never had. The destination is in use unless both lists are empty.
+pub(super) struct OwnBackups {
+    pub(super) snapshots: Vec<Key>,
+    pub(super) timelines: Vec<OwnTimeline>,
+}
+
+pub(super) fn find(stores: &Stores<'_>) -> OwnBackups {
+    let known_to_source = comparable_names(
+        snapshot_names(stores.source)
+            .chain(&stores.source_manifest.snapshots)
+            .chain(&stores.destination_manifest.snapshots),
+    );
+    let (shared, unknown): (Vec<&Key>, Vec<&Key>) = stores
+        .destination
+        .all_snapshots()
+        .map(|snapshot| &snapshot.key)
+        .partition(|key| known_to_source.contains(&key.name.not_final()));
 
     let timelines = stores.destination.timelines();
-    let active = timelines.active();
-    let newest_copied = copies.iter().map(|it| timelines.owner(it)).max();
-    let is_superseded =
-        |id: TimelineId| Some(id) < newest_copied && active.iter().all(|it| it.id != id);
-    let precedes = |it: &Key, copy: &Key| {
-        it.name.last() <= copy.name.last()
-            && it.name.created() <= copy.name.created()
-            && timelines.owner(it) == timelines.owner(copy)
-    };
-    let is_own = |it: &&Key| {
-        !is_superseded(timelines.owner(it)) && !copies.iter().any(|copy| precedes(it, copy))
-    };
-    // A copy from a former source would stay the current timeline.
-    let current = stores.source.timeline().id;
-    let hides_source =
-        |it: &Timeline| it.id > current && timelines.populated().all(|it| it.id != current);
-    let own_timeline = |it: &Timeline| match stores.source.timelines().get(it.id) {
-        Some(original) if original.is_recorded => (differs(original, it)
-            || is_replaced(stores, original))
-        .then_some(OwnTimeline::Different(it.id)),
-        Some(_) | None => (hides_source(it)
-            || (!source_had(stores, it.id) && !is_superseded(it.id)))
-        .then_some(OwnTimeline::Unknown(it.id)),
-    };
-    let recorded = timelines.all().iter().filter(|it| it.is_recorded);
-    (
-        unknown.into_iter().filter(is_own).cloned().collect(),
-        recorded.filter_map(own_timeline).collect(),
-    )
-}
+    let superseded = superseded_timelines(timelines, &shared);
 
-/// Returns the destination's snapshots that a restore would take for the source's, although they belong to another history.
-/// They may well be earlier copies, if the source has since been replaced or set back.
-pub(super) fn conflicting(stores: &Stores<'_>) -> Vec<Key> {
-    let on_timeline = |source: &Listing, destination: &Listing| -> Vec<Key> {
-        let excluded: Vec<Name> = source.excluded().collect();
-        let at_source = not_final(
-            source
-                .snapshots()
-                .iter()
-                .map(|it| &it.key.name)
-                .chain(&excluded),
-        );
-        let first = if is_replaced(stores, source.timeline()) {
-            source.snapshots().first().map(|it| it.key.name.last())
-        } else {
-            // Garbage collection deletes nothing after the newest full snapshot of an active timeline.
-            let base = source
-                .bases()
-                .next()
-                .filter(|_| source.timelines().active().contains(&source.timeline()));
-            base.map(|it| it.key.name.last().next())
-        };
-        let conflicts = |it: &&Key| {
-            first.is_some_and(|first| it.name.last() >= first)
-                && !at_source.contains(&it.name.not_final())
-        };
-        destination
-            .snapshots()
-            .iter()
-            .map(|it| &it.key)
-            .filter(conflicts)
-            .cloned()
-            .collect()
-    };
-    let common = stores.source.timelines().populated().map(|it| it.id);
-    let common = common.filter(|id| stores.destination.timelines().get(*id).is_some());
-    common
-        .flat_map(|id| on_timeline(&stores.source.on(id), &stores.destination.on(id)))
-        .collect()
-}
+    let own_snapshots = unknown
+        .into_iter()
+        .filter(|snapshot| !superseded.contains(&timelines.owner(snapshot)))
+        .filter(|snapshot| !precedes_shared_snapshot(timelines, snapshot, &shared));
+    let own_timelines = timelines
+        .recorded()
+        .filter_map(|timeline| own_timeline(stores, timeline, &superseded));
 
-/// Returns whether each store has started its own timeline with this ID. Two members of one cluster can also both record
-/// the initial timeline, but the stores then have a snapshot in common.
-fn is_replaced(stores: &Stores<'_>, original: &Timeline) -> bool {
-    let copy = stores.destination.timelines().get(original.id);
-    let created = original.created().zip(copy.and_then(Timeline::created));
-    created.is_some_and(|(one, other)| one != other) && {
-        let names = stores.source.all_snapshots().map(|it| &it.key.name);
-        let known = not_final(names.chain(&stores.source_manifest.snapshots));
-        !stores
-            .destination
-            .all_snapshots()
-            .any(|it| known.contains(&it.key.name.not_final()))
+    OwnBackups {
+        snapshots: own_snapshots.cloned().collect(),
+        timelines: own_timelines.collect(),
     }
 }
 
-/// Returns whether the source once had a timeline of which it has no record.
-fn source_had(stores: &Stores<'_>, id: TimelineId) -> bool {
-    let manifests = [stores.source_manifest, stores.destination_manifest];
-    // The initial timeline can get its record after its snapshots were copied to the store that is now the source.
-    let is_inherited = id == TimelineId::INITIAL && !stores.source_manifest.snapshots.is_empty();
-    is_inherited
-        || manifests.iter().any(|it| it.timelines.contains(&id))
-        || stores
-            .source
-            .timelines()
-            .all()
-            .iter()
-            .any(|it| it.parent() == Some(id))
+/// Returns the destination's timelines that are inactive, and older than a timeline with a shared snapshot. A restore
+/// already passes them over, so another copy hides nothing there.
+fn superseded_timelines(timelines: &Timelines, shared: &[&Key]) -> Vec<TimelineId> {
+    let Some(newest_shared) = shared.iter().map(|key| timelines.owner(key)).max() else {
+        return Vec::new();
+    };
+
+    let mut superseded: Vec<TimelineId> =
+        timelines.all().iter().map(|timeline| timeline.id).collect();
+    superseded.retain(|id| *id < newest_shared);
+    for active in timelines.active() {
+        superseded.retain(|id| *id != active.id);
+    }
+    superseded
 }
 
-/// Returns whether two records with the same ID describe different histories. See also [`is_replaced`].
-pub(super) fn differs(one: &Timeline, other: &Timeline) -> bool {
-    let [a, b] = [one, other].map(|it| {
-        (
-            it.reason(),
-            it.parent(),
-            it.fork_revision(),
-            it.cluster(),
-            it.writer(),
-        )
-    });
-    one.placement != other.placement || (one.record.is_some() && other.record.is_some() && a != b)
+/// Returns whether a shared snapshot of the same timeline follows `snapshot` in both revision and time. The revision
+/// alone is not sufficient, because a cluster that runs at the destination can be at a lower revision than the source.
+fn precedes_shared_snapshot(timelines: &Timelines, snapshot: &Key, shared: &[&Key]) -> bool {
+    shared.iter().any(|later| {
+        snapshot.name.last() <= later.name.last()
+            && snapshot.name.created() <= later.name.created()
+            && timelines.owner(snapshot) == timelines.owner(later)
+    })
+}
+
+/// Checks whether a record at the destination belongs to another cluster or history than the source's.
+///
+/// A restore stores its record before its first snapshot. A record therefore counts even if its timeline has no
+/// snapshots, or a copy could overtake a restore in progress.
+fn own_timeline(
+    stores: &Stores<'_>,
+    timeline: &Timeline,
+    superseded: &[TimelineId],
+) -> Option<OwnTimeline> {
+    let id = timeline.id;
+    if let Some(original) = stores.source.timelines().get(id)
+        && original.is_recorded
+    {
+        let is_other_history =
+            records_contradict(original, timeline) || was_started_independently(stores, original);
+        return is_other_history.then_some(OwnTimeline::Different(id));
+    }
+
+    let is_accounted_for = source_once_had(stores, id) || superseded.contains(&id);
+    if is_accounted_for && !would_hide_source(stores, id) {
+        None
+    } else {
+        Some(OwnTimeline::Unknown(id))
+    }
+}
+
+/// Returns whether a timeline of the destination is newer than the source's current timeline, of which the destination
+/// has no snapshot yet. Such a timeline would stay the current one, even if it is only a copy from a former source.
+fn would_hide_source(stores: &Stores<'_>, id: TimelineId) -> bool {
+    let current_at_source = stores.source.timeline().id;
+    id > current_at_source
+        && !stores
+            .destination
+            .timelines()
+            .has_snapshots(current_at_source)
+}
+
+/// Returns whether the source once had a timeline of which it has no record.
+fn source_once_had(stores: &Stores<'_>, id: TimelineId) -> bool {
+    let was_copied = stores.source_manifest.timelines.contains(&id)
+        || stores.destination_manifest.timelines.contains(&id);
+
+    // The initial timeline can get its record after its snapshots were copied to the store that is now the source.
+    let was_copied_without_record =
+        id == TimelineId::INITIAL && !stores.source_manifest.snapshots.is_empty();
+
+    let source_timelines = stores.source.timelines().all();
+    let has_child_at_source = source_timelines
+        .iter()
+        .any(|child| child.parent() == Some(id));
+
+    was_copied || was_copied_without_record || has_child_at_source
+}
+
+/// Returns whether each store has started its own timeline with the ID of `original`. The initial timeline has the same
+/// ID in every store, and the record of a recreated cluster may differ only in its creation time.
+///
+/// Two members of one cluster can also both record the initial timeline, each with its own time. The stores then have a
+/// snapshot in common.
+pub(super) fn was_started_independently(stores: &Stores<'_>, original: &Timeline) -> bool {
+    let at_destination = stores.destination.timelines().get(original.id);
+
+    match (
+        original.created(),
+        at_destination.and_then(Timeline::created),
+    ) {
+        (Some(source_time), Some(destination_time)) => {
+            source_time != destination_time && !have_common_snapshot(stores)
+        }
+        (None, _) | (_, None) => false,
+    }
+}
+
+/// The destination's manifest does not count here, because it may list the copies from a former source.
+fn have_common_snapshot(stores: &Stores<'_>) -> bool {
+    let known_to_source =
+        comparable_names(snapshot_names(stores.source).chain(&stores.source_manifest.snapshots));
+    snapshot_names(stores.destination).any(|name| known_to_source.contains(&name.not_final()))
+}
+
+/// Returns whether two records with the same ID describe different histories. Their creation times are compared by
+/// [`was_started_independently`].
+pub(super) fn records_contradict(one: &Timeline, other: &Timeline) -> bool {
+    // The placement is part of the key, so it is known even for an unreadable record.
+    if one.placement != other.placement {
+        return true;
+    }
+    let (Some(one), Some(other)) = (&one.record, &other.record) else {
+        return false;
+    };
+
+    one.reason != other.reason
+        || one.parent != other.parent
+        || one.fork_revision != other.fork_revision
+        || one.cluster != other.cluster
+        || one.writer != other.writer
 }

@@ -9,7 +9,7 @@ use druid_etcd_format::Revision;
 use super::*;
 use crate::codec::Codec;
 use crate::names::UnixSeconds;
-use crate::timeline::{Author, Placement, Reason};
+use crate::timeline::{Author, Placement, Reason, TimelineId};
 
 #[derive(Clone, Copy, Debug)]
 enum Event {
@@ -92,7 +92,7 @@ impl Store {
         timeline
     }
 
-    fn plan(&self, to: &Self) -> Plan {
+    fn plan(&self, to: &Self) -> CopyPlan {
         let stores = Stores {
             source: &self.listing(),
             source_manifest: &self.manifest,
@@ -109,7 +109,7 @@ impl Store {
 
     fn copy(&mut self, to: &mut Self, omitted: Option<Omitted>) -> Result<(), &'static str> {
         let mut plan = self.plan(to);
-        let is_refused = !(plan.own.is_empty() && plan.own_timelines.is_empty())
+        let is_refused = !(plan.own_snapshots.is_empty() && plan.own_timelines.is_empty())
             && omitted != Some(Omitted::Refusal);
         match (is_refused, to.has_own_writes) {
             (true, true) => return Ok(()),

@@ -5,7 +5,7 @@
 
 use thiserror::Error;
 
-use super::{Stores, not_final};
+use super::{Stores, comparable_names, snapshot_names};
 use crate::names::Key;
 use crate::timeline::{Timeline, TimelineId};
 
@@ -20,25 +20,38 @@ pub struct StaleSnapshots {
     pub lowest: Box<Key>,
 }
 
-/// Checks the effect of copying `records`. A snapshot that is newer than its record is not stale: a tool that ignores
-/// records has copied it.
+/// Returns the stale snapshots of the first of `records` that would take over any.
 pub(super) fn find(stores: &Stores<'_>, records: &[Timeline]) -> Option<StaleSnapshots> {
-    let before = stores.destination;
-    let after = before.clone().with_timelines(records.iter().cloned());
-    let at_source = not_final(stores.source.all_snapshots().map(|it| &it.key.name));
-    records.iter().find_map(|timeline| {
-        let started = timeline.record.as_ref().map(|it| it.created.as_second());
-        let is_stale = |key: &&Key| {
-            after.timelines().owner(key) == timeline.id
-                && before.timelines().owner(key) != timeline.id
-                && !at_source.contains(&key.name.not_final())
-                && started.is_none_or(|it| key.name.created().time().as_second() < it)
-        };
-        let stale = || before.all_snapshots().map(|it| &it.key).filter(is_stale);
-        Some(StaleSnapshots {
-            timeline: timeline.id,
-            lowest: Box::new(stale().min()?.clone()),
-            count: stale().count(),
-        })
-    })
+    let before_copy = stores.destination;
+    let after_copy = before_copy.clone().with_timelines(records.iter().cloned());
+    let at_source = comparable_names(snapshot_names(stores.source));
+
+    for timeline in records {
+        let taken_over = before_copy
+            .all_snapshots()
+            .map(|snapshot| &snapshot.key)
+            .filter(|key| before_copy.timelines().owner(key) != timeline.id)
+            .filter(|key| after_copy.timelines().owner(key) == timeline.id);
+        let stale: Vec<&Key> = taken_over
+            .filter(|key| !at_source.contains(&key.name.not_final()) && may_predate(key, timeline))
+            .collect();
+
+        if let Some(&lowest) = stale.iter().min() {
+            return Some(StaleSnapshots {
+                timeline: timeline.id,
+                count: stale.len(),
+                lowest: Box::new(lowest.clone()),
+            });
+        }
+    }
+    None
+}
+
+/// A snapshot that was taken after the timeline started is not stale: a tool that ignores records has copied it. If the
+/// record is unreadable, any snapshot may be older than the timeline.
+fn may_predate(snapshot: &Key, timeline: &Timeline) -> bool {
+    let taken = snapshot.name.created().time();
+    timeline
+        .created()
+        .is_none_or(|started| taken.as_second() < started.as_second())
 }

@@ -1,5 +1,6 @@
 //! `druid copy`: copies snapshots between backup stores and verifies each object in transit.
 
+mod guards;
 mod summary;
 mod transfer;
 
@@ -23,6 +24,7 @@ use super::output::{self, Format};
 use crate::meter::Channel;
 use crate::restore::copy_object::CopyObjectError;
 use crate::restore::read::ReadError;
+pub use guards::SourceDefect;
 pub use summary::{CopySummary, FailedCopy};
 pub use transfer::between;
 
@@ -106,7 +108,7 @@ pub enum CopyError {
         "the source cannot replace the backups at the destination: {0}; take a full snapshot in the source, or copy to \
          another --store-prefix"
     )]
-    UnrestorableSource(String),
+    UnrestorableSource(#[from] SourceDefect),
     #[error(
         "the encrypted source must be verified before it replaces the backups at the destination; set --encryption-key \
          (spec.encryption in a new EtcdCopyBackupsTask), or copy to another --store-prefix"
@@ -122,14 +124,14 @@ pub enum CopyError {
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 pub async fn run(args: Args) -> ExitCode {
-    match copied(&args).await {
+    match open_and_copy(&args).await {
         Err(error) => output::fail("copy", &error),
-        Ok(report) => {
+        Ok(summary) => {
             match args.output {
-                Format::Json => output::json(&report),
-                Format::Text => output::say(report.text()),
+                Format::Json => output::json(&summary),
+                Format::Text => output::say(summary.text()),
             }
-            if report.failed.is_empty() {
+            if summary.failed.is_empty() {
                 ExitCode::SUCCESS
             } else {
                 ExitCode::FAILURE
@@ -138,17 +140,22 @@ pub async fn run(args: Args) -> ExitCode {
     }
 }
 
-async fn copied(args: &Args) -> Result<CopySummary, CopyError> {
+async fn open_and_copy(args: &Args) -> Result<CopySummary, CopyError> {
     if args.max_parallel_copy_operations == 0 {
         return Err(CopyError::ZeroParallelism);
     }
+
     let to_flags = args.to.flags().with_keys(args.encryption.keys());
     let from_flags = args.from.flags_beside(&to_flags);
     let from = selection::to_read(&from_flags.with_keys(to_flags.keys.clone()));
     let from = from.map_err(CopyError::OpenSource)?;
     let to = to_flags.open(&Env::of_process());
     let to = to.map_err(CopyError::OpenDestination)?;
-    let (source, complete) = listing(&from, args).await?;
+
+    let ListedSource {
+        listing: source,
+        wait_timed_out,
+    } = list_source(&from, args).await?;
     if args.require_snapshots && source.snapshots().is_empty() {
         return Err(CopyError::EmptySource);
     }
@@ -160,7 +167,7 @@ async fn copied(args: &Args) -> Result<CopySummary, CopyError> {
             .map(|days| SignedDuration::from_hours(24 * i64::from(days))),
     };
     let parallelism = args.max_parallel_copy_operations;
-    let mut report = between(
+    let mut summary = between(
         (from, &source),
         to,
         limits,
@@ -169,37 +176,53 @@ async fn copied(args: &Args) -> Result<CopySummary, CopyError> {
         Channel::Stderr,
     )
     .await?;
+
     if source.snapshots().is_empty() {
-        report.warn(EMPTY_SOURCE);
-    } else if !complete {
+        summary.warn(EMPTY_SOURCE);
+    } else if wait_timed_out {
         let waited = args.wait_for_final_snapshot_timeout;
-        report.warn(&format!(
+        summary.warn(&format!(
             "no final full snapshot appeared within {waited}; copied the existing snapshots; repeat the copy when the \
              final snapshot exists"
         ));
     }
-    Ok(report)
+    Ok(summary)
 }
 
 /// An empty source deserves a warning, because a misspelled source looks the same.
 const EMPTY_SOURCE: &str =
     "the source has no snapshots: check --source-store-container and --source-store-prefix";
 
-/// Lists the source, after waiting for a final snapshot if requested. The flag is `false` if the wait timed out.
-async fn listing(from: &Location, args: &Args) -> Result<(Listing, bool), CopyError> {
-    let began = Instant::now();
-    let limit = args.wait_for_final_snapshot_timeout.0;
+struct ListedSource {
+    listing: Listing,
+    /// Whether a final snapshot was requested and did not appear in time.
+    wait_timed_out: bool,
+}
+
+/// Lists the source, after waiting for a final snapshot if requested.
+async fn list_source(from: &Location, args: &Args) -> Result<ListedSource, CopyError> {
+    let started = Instant::now();
+    let timeout = args.wait_for_final_snapshot_timeout.0;
     loop {
         let listing = from.listing().await?;
-        if !args.wait_for_final_snapshot || copying::has_final(&listing) {
-            return Ok((listing, true));
+        if !args.wait_for_final_snapshot || copying::has_final_snapshot(&listing) {
+            return Ok(ListedSource {
+                listing,
+                wait_timed_out: false,
+            });
         }
-        let left = limit.saturating_sub(began.elapsed());
-        let wait = match (limit.is_zero(), left.is_zero()) {
-            (true, _) => POLL_INTERVAL,
-            (false, true) => return Ok((listing, false)),
-            (false, false) => POLL_INTERVAL.min(left),
+
+        let remaining = if timeout.is_zero() {
+            Duration::MAX
+        } else {
+            timeout.saturating_sub(started.elapsed())
         };
-        tokio::time::sleep(wait).await;
+        if remaining.is_zero() {
+            return Ok(ListedSource {
+                listing,
+                wait_timed_out: true,
+            });
+        }
+        tokio::time::sleep(POLL_INTERVAL.min(remaining)).await;
     }
 }

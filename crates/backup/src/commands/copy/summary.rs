@@ -55,6 +55,16 @@ impl CopySummary {
         }
     }
 
+    /// Adds what an earlier attempt has copied. Its failures are dropped, because this attempt was planned after them.
+    pub(super) fn add_earlier_attempt(&mut self, earlier: Self) {
+        self.copied.extend(earlier.copied);
+        self.records.extend(earlier.records);
+        self.bytes += earlier.bytes;
+        for warning in &earlier.warnings {
+            self.warn(warning);
+        }
+    }
+
     pub(super) fn text(&self) -> Lines {
         let mut text = Lines::default();
         text.add(format_args!(

@@ -1,0 +1,71 @@
+//! The checks that a copy must pass before it changes the destination. They only read from the stores.
+
+use druid_backup_core::copying::{CopyPlan, DestinationInUse};
+use druid_backup_core::listing::{Listing, Refusal};
+use druid_backup_core::names::Key;
+use druid_store::location::Location;
+use thiserror::Error;
+
+use super::CopyError;
+use crate::restore::copy_object::is_whole;
+
+/// Why the latest revision of the source cannot be restored.
+#[derive(Debug, Error)]
+pub enum SourceDefect {
+    #[error(transparent)]
+    NoChain(Refusal),
+    #[error("{0} is corrupt")]
+    Corrupt(Box<Key>),
+}
+
+/// Returns the destination's snapshots that the copy would hide, overwrite or delete, ordered by revision.
+pub(super) async fn endangered_snapshots(
+    plan: &CopyPlan,
+    to: &Location,
+) -> Result<Vec<Key>, CopyError> {
+    let mut endangered = plan.own_snapshots.clone();
+    endangered.extend(plan.conflicting.iter().cloned());
+
+    // An incomplete copy fails its checksum. An intact object with another size is a different backup.
+    for object in &plan.size_mismatches {
+        if is_whole(to.clone(), object.clone()).await?? {
+            endangered.push(object.key.clone());
+        }
+    }
+
+    endangered.sort_by_key(|key| (key.name.last(), key.clone()));
+    endangered.dedup();
+    Ok(endangered)
+}
+
+/// Refuses a destination that has backups or timelines of its own.
+pub(super) fn require_unused(plan: &CopyPlan, endangered: &[Key]) -> Result<(), CopyError> {
+    if let Some(refusal) = DestinationInUse::find(endangered) {
+        return Err(refusal.into());
+    }
+    if let Some(&newest) = plan.own_timelines.last() {
+        return Err(newest.into());
+    }
+    Ok(())
+}
+
+/// Downloads and verifies the newest chain of the source.
+///
+/// Conflicting snapshots are deleted before the copy, or an interruption would mix two histories. The verification in
+/// transit would therefore find a corrupt source only after the destination has lost its backups.
+pub(super) async fn require_restorable(from: &Location, source: &Listing) -> Result<(), CopyError> {
+    let chain = source.newest().map_err(SourceDefect::NoChain)?;
+
+    let mut snapshots: Vec<_> = chain.deltas.into_iter().map(|delta| delta.object).collect();
+    snapshots.push(chain.base);
+
+    for snapshot in snapshots {
+        if from.store.keys().is_none() && snapshot.key.name.is_encrypted() {
+            return Err(CopyError::UnverifiableSource);
+        }
+        if !is_whole(from.clone(), snapshot.clone()).await?? {
+            return Err(SourceDefect::Corrupt(Box::new(snapshot.key)).into());
+        }
+    }
+    Ok(())
+}
