@@ -1,10 +1,18 @@
 //! A restore that clients survive: it bumps the revision and starts a new timeline.
 //!
-//! The record is stored first, then the full snapshot, and the data directory is replaced last. No client can therefore
-//! see a state that the store lacks. After a crash at any step, the restore can be repeated; it then bumps further.
+//! No client can see a restored state that the store lacks, and a failure leaves the existing data directory unchanged.
+//! Both follow from the order of the steps:
 //!
-//! A store from before timelines may have credentials that cannot write a record. A restore of its latest state abandons no
-//! write, so it continues without a new timeline.
+//! 1. Build and check the new data directory, beside the existing one.
+//! 2. Store the record of the new timeline.
+//! 3. Upload the restored database as the timeline's first full snapshot.
+//! 4. Move the existing data directory aside, and put the new one in its place.
+//!
+//! No step deletes a snapshot. After a crash at any step, the restore can be repeated; it then bumps further. If the old
+//! cluster continues after step 3 instead, the new timeline counts as a failed restore, and later restores ignore it.
+//!
+//! The exception is a store without records, whose credentials may not allow writing one. A restore of its latest state
+//! abandons no write, so it continues without a new timeline, and if the upload is denied too, without a snapshot.
 
 use druid_backup_core::codec::Codec;
 use druid_backup_core::listing::Listing;
@@ -12,8 +20,11 @@ use druid_backup_core::names::{Name, UnixSeconds};
 use druid_backup_core::point::fork::{self, ForkRefusal};
 use druid_backup_core::raft_index::highest_start;
 use druid_backup_core::replay::{Bump, Plan};
-use druid_backup_core::timeline::{Placement, Reason, TaskFingerprint, Timeline, TimelineId};
+use druid_backup_core::timeline::{
+    Author, Placement, Reason, TaskFingerprint, Timeline, TimelineId,
+};
 use druid_common::clock;
+use druid_common::files::read_at::FileAt;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::Identity;
@@ -62,7 +73,7 @@ impl ForkLimits {
         {
             return Err(ForkError::NewerVersion { written, runs });
         }
-        if self.bytes.is_some_and(|it| it < replayed.bytes) {
+        if self.bytes.is_some_and(|limit| limit < replayed.bytes) {
             return Err(ForkError::TooLarge {
                 bytes: replayed.bytes,
             });
@@ -109,65 +120,40 @@ pub fn restore(
     into: &DataDir,
     progress: &dyn Observer,
 ) -> Result<Forked, ForkError> {
-    let (runtime, writer) = (source.runtime, fork.writer.as_deref());
-    let list = |location: &Location| -> Result<_, ForkError> {
-        let listing = runtime.block_on(location.listing())?;
-        runtime.block_on(require_keys(location.store.as_ref(), &listing))?;
-        if fork.reason == Reason::Clone {
-            fork::require_unused(source.listing, &listing, writer)?;
-        }
-        Ok(listing)
+    let destination = match fork.destination {
+        Some(location) => list_destination(source, fork, location)?,
+        None => Listing::default(),
     };
-    let before = fork.destination.map(list).transpose()?.unwrap_or_default();
-    let revision = fork::bumped_revision(source.listing, &before, fork.seen);
+    let revision = fork::bumped_revision(source.listing, &destination, fork.seen);
     let plan = Plan {
-        raise_index_above: Some(highest_start(&before)),
+        raise_index_above: Some(highest_start(&destination)),
         ..data_dir::plan(identity).compacted(Some(Bump::To(revision)))
     };
+
     let building = into.begin().map_err(RestoreDirError::from)?;
     let replayed = data_dir::replay_verified(source, &plan, building.database(), progress)?;
     fork.limits.require_runnable(&replayed)?;
+
+    // A volume that is too small must fail the restore before the store changes.
     let database = data_dir::reader(building.database())?;
     let identity = &identity.starting_at(replayed.raft_index);
-    // A volume that is too small must fail the restore before the store changes.
     let built = building.finish(identity).map_err(RestoreDirError::from)?;
 
-    let start_timeline = |location: &Location| -> Result<_, ForkError> {
-        // The record lists the newest snapshots. One that arrived during the replay would suggest a second writer.
-        let listing = list(location)?;
-        fork::require_headroom(&listing, revision)?;
-        // Garbage collection may have made the replay start again from a later full snapshot, or deleted its base since.
-        let has_base = listing.all_snapshots().any(|it| *it == replayed.chain.base);
-        let (parent, shared) = fork::parent(
-            fork.reason,
-            if has_base { &listing } else { &before },
-            &replayed.chain,
-            writer,
-        );
-        let author = author(
-            identity.cluster().id(),
-            fork.writer.clone(),
-            replayed.origin,
-        );
-        let created = UnixSeconds::of(author.now).ok_or(ForkError::Unnameable(author.now))?;
-        let placement = Placement::Shared { first: revision };
-        let mut timeline =
-            listing
-                .timelines()
-                .start(fork.reason, parent, shared, placement, &author);
-        if let Some(record) = &mut timeline.record {
-            record.task = fork.task;
-        }
-
-        let name = Name::full(revision, created, Codec::Gzip, false);
-        let upload = |timeline: &Timeline| {
-            let name = name.clone();
-            upload::store(runtime, location, timeline, name, &database, progress).map(drop)
-        };
-        let recorded = runtime.block_on(write_record(location, &timeline));
-        store_snapshot(recorded, &listing, &timeline, upload, progress)
+    let first_backup = FirstBackup {
+        source,
+        fork,
+        identity,
+        destination_before_replay: &destination,
+        replayed: &replayed,
+        database: &database,
+        revision,
+        progress,
     };
-    let timeline = fork.destination.map(start_timeline).transpose()?;
+    let timeline = match fork.destination {
+        Some(location) => Some(first_backup.store(location)?),
+        None => None,
+    };
+
     let announced = replaced::announce(into, &replayed, progress);
     let aside = built.swap_in(clock::now()).map_err(RestoreDirError::from)?;
     Ok(Forked {
@@ -181,32 +167,132 @@ pub fn restore(
     })
 }
 
-/// Uploads the restored snapshot, and returns its timeline. That is the `new` one unless its record was denied.
-fn store_snapshot(
-    recorded: Result<(), StoreError>,
-    listing: &Listing,
-    new: &Timeline,
-    upload: impl Fn(&Timeline) -> Result<(), UploadError>,
-    progress: &dyn Observer,
-) -> Result<TimelineId, ForkError> {
-    let Err(refusal) = recorded else {
-        upload(new)?;
-        return Ok(new.id);
-    };
-    if !is_denied(&refusal) || !fork::needs_no_record(listing, new) {
-        return Err(refusal.into());
+/// Lists the store of the restored cluster, and fails if the restore must not write to it.
+fn list_destination(
+    source: &RestoreSource<'_>,
+    fork: &Fork<'_>,
+    location: &Location,
+) -> Result<Listing, ForkError> {
+    let runtime = source.runtime;
+    let listing = runtime.block_on(location.listing())?;
+    runtime.block_on(require_keys(location.store.as_ref(), &listing))?;
+
+    // The timeline of a clone would hide the backups of the cluster that already uses the store.
+    if fork.reason == Reason::Clone {
+        fork::require_unused(source.listing, &listing, fork.writer.as_deref())?;
+    }
+    Ok(listing)
+}
+
+/// The restored database, which must reach the backup store before it replaces the data directory.
+struct FirstBackup<'a> {
+    source: &'a RestoreSource<'a>,
+    fork: &'a Fork<'a>,
+    identity: &'a Identity,
+    destination_before_replay: &'a Listing,
+    replayed: &'a Replayed,
+    database: &'a FileAt,
+    /// The revision after the bump.
+    revision: Revision,
+    progress: &'a dyn Observer,
+}
+
+impl FirstBackup<'_> {
+    /// Stores the record and the snapshot. Returns the cluster's timeline, which is a new one unless its record was denied.
+    fn store(&self, location: &Location) -> Result<TimelineId, ForkError> {
+        // The old cluster may have stored snapshots during the replay. The record must list them, or they would suggest
+        // a second writer.
+        let listing = list_destination(self.source, self.fork, location)?;
+
+        // A concurrent restore may have bumped to the same revisions during the replay.
+        fork::require_headroom(&listing, self.revision)?;
+
+        // The snapshot is dated like the record, which marks the timeline as unclaimed until a cluster writes to it.
+        let cluster_id = self.identity.cluster().id();
+        let author = author(cluster_id, self.fork.writer.clone(), self.replayed.origin);
+        let created = UnixSeconds::of(author.now).ok_or(ForkError::Unnameable(author.now))?;
+        let name = Name::full(self.revision, created, Codec::Gzip, false);
+        let timeline = self.new_timeline(&listing, &author);
+
+        let runtime = self.source.runtime;
+        match runtime.block_on(write_record(location, &timeline)) {
+            Ok(()) => {
+                self.upload(location, &timeline, name)?;
+                Ok(timeline.id)
+            }
+            Err(refusal) if is_denied(&refusal) && fork::needs_no_record(&listing, &timeline) => {
+                self.progress.warn(&format!(
+                    "the restore continues without a new timeline: {refusal}"
+                ));
+                self.upload_unless_denied(location, listing.timeline(), name)?;
+                Ok(listing.timeline().id)
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
-    progress.warn(&format!(
-        "the restore continues without a new timeline: {refusal}"
-    ));
-    match upload(listing.timeline()) {
-        Err(UploadError::Store(error)) if is_denied(&error) => {
-            progress.warn(&format!("the restored cluster has no backup yet: {error}"));
+    fn new_timeline(&self, listing: &Listing, author: &Author) -> Timeline {
+        let reason = self.fork.reason;
+        let chain = &self.replayed.chain;
+
+        // The parent is the timeline of the restored base. Garbage collection may have made the replay start again from a
+        // later full snapshot, which only the new listing has. It may also have deleted the base since the replay, and
+        // then only the earlier listing has it.
+        let is_base_listed = listing
+            .all_snapshots()
+            .any(|snapshot| *snapshot == chain.base);
+        let listing_with_base = if is_base_listed {
+            listing
+        } else {
+            self.destination_before_replay
+        };
+        let writer = self.fork.writer.as_deref();
+        let (parent, fork_revision) = fork::parent(reason, listing_with_base, chain, writer);
+
+        let placement = Placement::Shared {
+            first: self.revision,
+        };
+        let timelines = listing.timelines();
+        let mut timeline = timelines.start(reason, parent, fork_revision, placement, author);
+        if let Some(record) = &mut timeline.record {
+            record.task = self.fork.task;
         }
-        uploaded => uploaded?,
+        timeline
     }
-    Ok(listing.timeline().id)
+
+    fn upload(
+        &self,
+        location: &Location,
+        timeline: &Timeline,
+        name: Name,
+    ) -> Result<(), UploadError> {
+        upload::store(
+            self.source.runtime,
+            location,
+            timeline,
+            name,
+            self.database,
+            self.progress,
+        )?;
+        Ok(())
+    }
+
+    /// Read-only credentials must not block a restore whose every write the store already has.
+    fn upload_unless_denied(
+        &self,
+        location: &Location,
+        timeline: &Timeline,
+        name: Name,
+    ) -> Result<(), UploadError> {
+        match self.upload(location, timeline, name) {
+            Err(UploadError::Store(error)) if is_denied(&error) => {
+                self.progress
+                    .warn(&format!("the restored cluster has no backup yet: {error}"));
+                Ok(())
+            }
+            result => result,
+        }
+    }
 }
 
 fn is_denied(error: &StoreError) -> bool {
