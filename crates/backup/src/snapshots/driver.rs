@@ -1,9 +1,10 @@
 //! The task that executes the snapshotter's actions.
 
+mod audit;
+mod delta_upload;
 mod timeline;
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,14 +21,13 @@ use druid_common::schedule::CronSchedule;
 use druid_etcd::Client;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::metrics::Failure;
-use druid_store::encrypted::{check_header, upload_name};
+use druid_store::StoreError;
+use druid_store::encrypted::upload_name;
 use druid_store::location::Location;
-use druid_store::put::upload;
-use druid_store::watchdog::Watchdog;
-use druid_store::{ErrorKind, Store, StoreError};
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
+use thiserror::Error;
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -37,7 +37,9 @@ use super::{Etcd, Leadership, Leases, Notice, Order, SnapshotterOptions};
 use crate::capture::{self, Capture, CaptureEvent, Command, SealedFile};
 use crate::collect::{Collector, Round};
 use crate::full::{self, FullError};
-use timeline::{AuditReport, Surveyed};
+use audit::{AuditReport, Baseline};
+use delta_upload::{DeltaUploadError, upload_delta};
+use timeline::Surveyed;
 
 /// Timeout for the capture to acknowledge a hold.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -50,8 +52,8 @@ pub(super) struct Driver {
     state: watch::Sender<State>,
     leases: watch::Sender<Leases>,
     notices: broadcast::Sender<Notice>,
-    work: mpsc::Sender<(TaskId, Completion)>,
-    done: mpsc::Receiver<(TaskId, Completion)>,
+    completion_sender: mpsc::Sender<(TaskId, Completion)>,
+    completions: mpsc::Receiver<(TaskId, Completion)>,
     event_sender: mpsc::Sender<(u64, CaptureEvent)>,
     capture_events: mpsc::Receiver<(u64, CaptureEvent)>,
     numbers: u64,
@@ -72,7 +74,7 @@ pub(super) struct Driver {
     disputed: Option<TimelineId>,
     next_audit: Instant,
     /// Set while spot checks stand in for complete audits.
-    baseline: Option<Box<timeline::Baseline>>,
+    baseline: Option<Box<Baseline>>,
     /// The time between complete listings, if the store is large.
     listing_interval: Option<Duration>,
     collected_at: Option<Instant>,
@@ -116,15 +118,25 @@ enum Completion {
     Event(Event),
     Surveyed(Result<Box<Surveyed>, SurveyError>),
     Audited(Result<AuditReport, SurveyError>),
-    SpotChecked(Box<timeline::Baseline>),
+    SpotChecked(Box<Baseline>),
     /// The auth state was read before the snapshot started.
     Full(
         Result<Option<Object>, FullError>,
         Option<AuthState>,
         Duration,
     ),
-    Delta(u64, Result<Object, String>, Duration),
+    Delta(u64, Result<Object, DeltaUploadError>, Duration),
+    Revision(Result<Revision, RevisionError>),
     Collected(Result<Round, StoreError>),
+}
+
+/// Why etcd's revision is unknown.
+#[derive(Debug, Error)]
+enum RevisionError {
+    #[error(transparent)]
+    Etcd(#[from] druid_etcd::Error),
+    #[error("etcd reported invalid revision {0}")]
+    Invalid(i64),
 }
 
 impl Driver {
@@ -137,7 +149,7 @@ impl Driver {
     ) -> Self {
         let machine = Snapshotter::new(options.config, options.schedule.clone());
         let state = watch::Sender::new(machine.state(now()));
-        let (work, done) = mpsc::channel(16);
+        let (completion_sender, completions) = mpsc::channel(16);
         let (event_sender, capture_events) = mpsc::channel(4);
         let compares_history = options.config.delta_period.is_some();
         Self {
@@ -149,8 +161,8 @@ impl Driver {
             state,
             leases,
             notices,
-            work,
-            done,
+            completion_sender,
+            completions,
             event_sender,
             capture_events,
             numbers: 0,
@@ -195,7 +207,9 @@ impl Driver {
                     let Some(order) = order else { return };
                     self.order(order)
                 }
-                done = self.done.recv() => done.and_then(|(number, done)| self.done(number, done)),
+                received = self.completions.recv() => {
+                    received.and_then(|(task_id, completion)| self.on_completion(task_id, completion))
+                }
                 received = self.capture_events.recv() => {
                     received.and_then(|(number, event)| self.on_capture(number, event))
                 }
@@ -297,6 +311,11 @@ impl Driver {
         }
     }
 
+    /// Returns the ID that the next [`Self::spawn`] assigns, for a task that sends messages before it ends.
+    fn next_task_id(&self, task: Task) -> TaskId {
+        (task, self.numbers + 1)
+    }
+
     fn spawn(
         &mut self,
         task: Task,
@@ -304,7 +323,7 @@ impl Driver {
         work: impl Future<Output = Completion> + Send + 'static,
     ) {
         let number = self.number();
-        let sender = self.work.clone();
+        let sender = self.completion_sender.clone();
         let handle = tokio::spawn(async move {
             let done = work.await;
             // The receiver is gone only if the driver has been dropped.
@@ -320,26 +339,31 @@ impl Driver {
         }
     }
 
-    fn done(&mut self, (task, number): TaskId, done: Completion) -> Option<Event> {
-        if let Completion::Event(
-            event @ (Event::FullNamed { .. } | Event::FullStreamStarted { .. }),
-        ) = done
-        {
-            let current = self.tasks.get(&task).is_some_and(|it| it.number == number);
-            return current.then_some(event);
+    fn on_completion(&mut self, (task, number): TaskId, completion: Completion) -> Option<Event> {
+        // A task that was cancelled or replaced may already have sent its result.
+        if self.tasks.get(&task)?.number != number {
+            return None;
         }
-        self.tasks
-            .get(&task)
-            .filter(|running| running.number == number)?;
+
         // Garbage collection reports its audit first, because it can run for much longer.
-        if task != Task::Collect || !matches!(done, Completion::Audited(_)) {
+        let is_intermediate = matches!(
+            (task, &completion),
+            (Task::Collect, Completion::Audited(_))
+                | (
+                    _,
+                    Completion::Event(Event::FullNamed { .. } | Event::FullStreamStarted { .. })
+                )
+        );
+        if !is_intermediate {
             self.tasks.remove(&task);
         }
-        Some(match done {
-            Completion::Event(Event::RevisionFailed(why)) => {
-                tracing::warn!(%why, "reading the revision failed; will retry");
+
+        Some(match completion {
+            Completion::Revision(Ok(revision)) => Event::RevisionReceived(revision),
+            Completion::Revision(Err(error)) => {
+                tracing::warn!(why = %error, "reading the revision failed; will retry");
                 self.notice(Notice::Failed(Failure::Etcd));
-                Event::RevisionFailed(why)
+                Event::RevisionFailed(error.to_string())
             }
             Completion::Event(event) => event,
             Completion::Surveyed(Ok(surveyed)) => self.on_surveyed(*surveyed),
@@ -350,11 +374,8 @@ impl Driver {
                 Event::SurveyFailed(why)
             }
             Completion::Audited(Ok(report)) => self.on_audited(report),
-            Completion::SpotChecked(next) => {
-                self.baseline = self
-                    .baseline
-                    .take()
-                    .map(|it| std::cmp::max_by_key(it, next, |it| it.listed_at));
+            Completion::SpotChecked(baseline) => {
+                self.on_spot_checked(baseline);
                 return None;
             }
             Completion::Audited(Err(error)) => {
@@ -362,24 +383,7 @@ impl Driver {
                 return None;
             }
             Completion::Full(outcome, auth, took) => self.on_full(outcome, auth, took),
-            Completion::Delta(id, outcome, took) => {
-                let classified = outcome.clone().map_err(|_| Failure::Store);
-                self.notice(Notice::Delta {
-                    outcome: classified,
-                    took,
-                });
-                match outcome {
-                    Ok(object) => {
-                        tracing::info!(object = %object.key, ?took, "delta snapshot uploaded");
-                        self.files.remove(&id);
-                        Event::DeltaDone { id, object }
-                    }
-                    Err(why) => {
-                        tracing::warn!(%why, "delta snapshot upload failed; will retry");
-                        Event::DeltaFailed { id, why }
-                    }
-                }
-            }
+            Completion::Delta(id, outcome, took) => self.on_delta(id, outcome, took),
             Completion::Collected(round) => {
                 if let Ok(Round {
                     corrupt_base: Some(key),
@@ -392,6 +396,31 @@ impl Driver {
                 Event::Collected
             }
         })
+    }
+
+    fn on_delta(
+        &mut self,
+        id: u64,
+        outcome: Result<Object, DeltaUploadError>,
+        took: Duration,
+    ) -> Event {
+        self.notice(Notice::Delta {
+            outcome: outcome.as_ref().cloned().map_err(|_| Failure::Store),
+            took,
+        });
+
+        match outcome {
+            Ok(object) => {
+                tracing::info!(object = %object.key, ?took, "delta snapshot uploaded");
+                self.files.remove(&id);
+                Event::DeltaDone { id, object }
+            }
+            Err(error) => {
+                let why = error.to_string();
+                tracing::warn!(%why, "delta snapshot upload failed; will retry");
+                Event::DeltaFailed { id, why }
+            }
+        }
     }
 
     fn on_full(
@@ -408,7 +437,8 @@ impl Driver {
             outcome: classified,
             took,
         });
-        match outcome.map_err(|it| it.to_string()) {
+
+        match outcome {
             Ok(Some(object)) => {
                 tracing::info!(object = %object.key, ?took, "full snapshot taken");
                 self.stored_auth = auth;
@@ -417,9 +447,9 @@ impl Driver {
                 Event::FullDone(object)
             }
             Ok(None) => Event::FullSkipped,
-            Err(why) => {
-                tracing::warn!(%why, "full snapshot failed");
-                Event::FullFailed(why)
+            Err(error) => {
+                tracing::warn!(why = %error, "full snapshot failed");
+                Event::FullFailed(error.to_string())
             }
         }
     }
@@ -469,10 +499,7 @@ impl Driver {
     fn query_revision(&mut self) {
         let client = (self.etcd)();
         self.spawn(Task::Revision, None, async move {
-            Completion::Event(match revision(&client).await {
-                Ok(revision) => Event::RevisionReceived(revision),
-                Err(why) => Event::RevisionFailed(why),
-            })
+            Completion::Revision(read_revision(&client).await)
         });
     }
 
@@ -507,9 +534,9 @@ impl Driver {
                     let name = upload_name(store.as_ref(), name);
                     own.audit().expect(&name);
                     let key = Key::new(&prefix, name).in_layout(own.timeline.layout());
-                    put(store, key, &sealed.file, sealed.bytes).await
+                    upload_delta(store, key, &sealed).await
                 }
-                None => Err("the system clock is before 1970; correct it".to_owned()),
+                None => Err(DeltaUploadError::ClockBeforeEpoch),
             };
             Completion::Delta(id, outcome, began.elapsed())
         });
@@ -517,15 +544,16 @@ impl Driver {
 
     fn take_full(&mut self, is_final: bool, skip_at_revision: Option<Revision>) {
         let Some(own) = self.own.clone() else { return };
-        let (surveyor, options) = (self.surveyor(), self.options.clone());
+        let surveyor = self.surveyor();
+        let options = self.options.clone();
         let held = self.capture.as_ref().map(|(_, capture)| capture.hold());
-        let (client, store) = ((self.etcd)(), Arc::clone(&self.location.store));
+        let client = (self.etcd)();
+        let store = Arc::clone(&self.location.store);
         let (cancel, cancelled) = oneshot::channel();
         let began = Instant::now();
         let (sender, mut message) = mpsc::channel(2);
-        // The number of the task that is spawned next.
-        let number = (Task::Full, self.numbers + 1);
-        let work = self.work.clone();
+        let task_id = self.next_task_id(Task::Full);
+        let completions = self.completion_sender.clone();
         self.spawn(Task::Full, Some(cancel), async move {
             if let Some(held) = held {
                 // A capture that has ended does not read either, so an error is harmless.
@@ -549,7 +577,7 @@ impl Driver {
                     if let Event::FullNamed { named } = event {
                         own.audit().expect_full(named);
                     }
-                    let _ = work.send((number, Completion::Event(event))).await;
+                    let _ = completions.send((task_id, Completion::Event(event))).await;
                 }
             };
             let take = async {
@@ -592,40 +620,7 @@ fn corrupt(key: &Key) -> Event {
     Event::FullRequired(FullSnapshotReason::Broken(format!("{key} is corrupt")))
 }
 
-async fn revision(client: &Client) -> Result<Revision, String> {
-    let revision = client.revision(ETCD_CALL_TIMEOUT).await;
-    let revision = revision.map_err(|it| it.to_string())?;
-    Revision::new(revision).ok_or_else(|| format!("etcd reported invalid revision {revision}"))
-}
-
-async fn put(
-    store: Arc<dyn Store>,
-    key: Key,
-    file: &Arc<File>,
-    bytes: u64,
-) -> Result<Object, String> {
-    let (watchdog, text) = (Watchdog::for_job(), key.to_string());
-    let store = watchdog.watch(store);
-    let uploaded = watchdog
-        .run(upload(store.as_ref(), &text, file, bytes))
-        .await;
-    let uploaded = uploaded.map_err(|stalled| format!("the delta snapshot upload {stalled}"))?;
-
-    let bytes = match uploaded {
-        Ok(bytes) => Some(bytes),
-        Err(error) if is_stored_encrypted(store.as_ref(), &key, &error).await => {
-            let stored = store.head(&text).await.ok().flatten();
-            stored.ok_or_else(|| error.to_string())?.bytes
-        }
-        Err(error) => return Err(error.to_string()),
-    };
-    Ok(Object { key, bytes })
-}
-
-/// An earlier upload of this delta may have succeeded unnoticed, and a lock then refuses the next one. The store recognizes
-/// equal content, but each encryption gives other bytes. An authentic header identifies the object instead.
-async fn is_stored_encrypted(store: &dyn Store, key: &Key, refusal: &StoreError) -> bool {
-    matches!(refusal.kind, ErrorKind::Immutable(_))
-        && key.name.is_encrypted()
-        && matches!(check_header(store, key).await, Ok(Ok(_)))
+async fn read_revision(client: &Client) -> Result<Revision, RevisionError> {
+    let revision = client.revision(ETCD_CALL_TIMEOUT).await?;
+    Revision::new(revision).ok_or(RevisionError::Invalid(revision))
 }

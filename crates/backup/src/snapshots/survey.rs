@@ -223,7 +223,7 @@ impl Surveyor {
             };
         };
 
-        // An outage of the store says nothing about the tags.
+        // An outage of the store is no evidence about the tags.
         let exclusions = self.newest_exclusions(&listing, &listed).await;
         let exclusions = exclusions.unwrap_or_default();
 

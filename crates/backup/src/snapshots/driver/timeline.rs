@@ -1,21 +1,30 @@
-//! The driver's tasks that list the store: the survey, audits and garbage collection.
+//! Keeps the snapshotter on its cluster's timeline, with the tasks that list the store: the survey, audits and garbage
+//! collection.
+//!
+//! The driver stores and deletes snapshots only while `Driver::own` is set. A *survey* sets it, by locating the timeline.
+//! An *audit* that finds a second writer or a restored cluster results in [`Event::TimelineLost`], upon which the snapshotter
+//! cancels all tasks and surveys again. Full snapshots and garbage collection supersede or delete data, so each starts with
+//! an audit of its own. Deltas only add data, and rely on the periodic audits.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use druid_backup_core::auth::AuthState;
 use druid_backup_core::history::History;
+use druid_backup_core::listing::Listing;
 use druid_backup_core::names::Key;
 use druid_backup_core::snapshotter::{Event, FullSnapshotReason, StoreView};
 use druid_backup_core::timeline::{Standing, TimelineId};
 use druid_backup_core::writer::audit::{self, Verdict};
 use druid_backup_core::writer::locate::Cluster;
-use druid_backup_core::writer::spot_check::{SpotCheck, listing_interval};
+use druid_backup_core::writer::spot_check::listing_interval;
 use druid_common::clock::now;
+use jiff::SignedDuration;
 use tokio::time::Instant;
 
 use super::super::Notice;
-use super::super::survey::{Audited, OwnTimeline, Survey, SurveyError, Surveyor};
+use super::super::survey::{OwnTimeline, Survey, SurveyError, Surveyor};
+use super::audit::{AuditReport, Baseline, spot_check_or_audit};
 use super::{Completion, Driver, Task};
 
 /// A former leader may upload deltas until it notices the change, so the new leader audits again after this time.
@@ -26,71 +35,81 @@ const AUDIT_DELAY: Duration = Duration::from_secs(2);
 pub(super) struct Surveyed {
     survey: Survey,
     cluster: Cluster,
+    /// etcd's users and roles.
     auth: Option<AuthState>,
+    /// The users and roles of the newest full snapshot.
     stored_auth: Option<AuthState>,
-    outdated: Option<Key>,
-}
-
-#[derive(Debug)]
-pub(super) struct AuditReport {
-    verdict: Verdict,
-    unrestorable: Option<String>,
-    standing: Standing,
-    pub(super) auth: Option<AuthState>,
     /// A snapshot of the newest chain that does not match the encryption keys.
     outdated: Option<Key>,
-    objects: usize,
-    baseline: Option<Box<Baseline>>,
 }
 
-/// The state that a complete audit has found, and with which spot checks compare.
-#[derive(Clone, Debug)]
-pub(super) struct Baseline {
-    check: SpotCheck,
-    auth: Option<AuthState>,
-    recipients: Option<Vec<String>>,
-    pub(super) listed_at: Instant,
-}
-
-impl AuditReport {
-    pub(super) async fn take(
+impl Surveyed {
+    async fn take(
         surveyor: &Surveyor,
-        own: &OwnTimeline,
-        before_full: bool,
-    ) -> Result<(Self, Audited), SurveyError> {
-        let (listed_at, recipients) = (Instant::now(), surveyor.recipients());
-        let audited = surveyor.audit(own, before_full).await?;
-        let (auth, check) = (
-            surveyor.auth().await,
-            surveyor.first_spot_check(&audited.listing),
-        );
-        let report = Self {
-            objects: audited.listed.len(),
-            baseline: check.map(|check| {
-                Box::new(Baseline {
-                    check,
-                    auth,
-                    recipients,
-                    listed_at,
-                })
-            }),
-            verdict: audited.verdict,
-            unrestorable: audited.unrestorable.clone(),
-            standing: Standing {
-                tag_warning: audited.tag_warning.clone(),
-                ..Standing::of(audited.listing.timelines(), own.timeline.id)
-            },
-            auth,
-            outdated: surveyor.outdated_snapshot(&audited.listing).await?,
+        takes_deltas: bool,
+        disputed: Option<TimelineId>,
+    ) -> Result<Self, SurveyError> {
+        // The store must be listed before etcd is queried: see `Cluster`.
+        let (listing, _) = surveyor.list().await?;
+        let cluster = Cluster {
+            takes_deltas,
+            disputed,
+            ..surveyor.with_origin(surveyor.cluster(true).await?).await?
         };
-        Ok((report, audited))
+        let survey = surveyor.locate(listing, &cluster).await?;
+
+        // Reading the stored users downloads the full snapshot, which a cluster without users does not need.
+        let auth = surveyor.auth().await;
+        let uses_auth = auth.is_some_and(|auth| auth.differs_from(AuthState::UNUSED));
+        let newest_full = survey.listing.bases().next();
+        let stored_auth = match newest_full {
+            Some(full) if uses_auth => surveyor.stored_auth(full).await?,
+            Some(_) | None => None,
+        };
+
+        let outdated = surveyor.outdated_snapshot(&survey.listing).await?;
+        Ok(Self {
+            survey,
+            cluster,
+            auth,
+            stored_auth,
+            outdated,
+        })
     }
 
-    pub(super) fn permits_writes(&self) -> bool {
-        matches!(
-            self.verdict,
-            Verdict::Continue | Verdict::Claim | Verdict::Broken | Verdict::Overlapping
-        )
+    /// Returns [`History::Same`] only if deltas may extend the stored chain. An encrypted delta must not depend on
+    /// plaintext, which a restore refuses.
+    fn history_for_deltas(&self) -> History {
+        let has_plaintext = self
+            .outdated
+            .as_ref()
+            .is_some_and(|key| !key.name.is_encrypted());
+
+        if has_plaintext && self.survey.history == History::Same {
+            History::Unknown
+        } else {
+            self.survey.history
+        }
+    }
+
+    /// A survey has just located the timeline, so it also serves as the first audit.
+    fn into_audit_report(self) -> AuditReport {
+        let listing = &self.survey.listing;
+        let verdict = if listing.tail_overlaps() {
+            Verdict::Overlapping
+        } else {
+            Verdict::Continue
+        };
+
+        AuditReport {
+            verdict,
+            unrestorable: None,
+            standing: Standing::of(listing.timelines(), listing.timeline().id),
+            auth: self.auth,
+            outdated: self.outdated,
+            object_count: 0,
+            baseline: None,
+        }
     }
 }
 
@@ -100,119 +119,85 @@ impl Driver {
     }
 
     pub(super) fn survey(&mut self) {
-        let (surveyor, takes_deltas, disputed) =
-            (self.surveyor(), self.compares_history, self.disputed);
-        let survey = async move {
-            let (listing, _) = surveyor.list().await?;
-            let cluster = Cluster {
-                takes_deltas,
-                disputed,
-                ..surveyor.with_origin(surveyor.cluster(true).await?).await?
-            };
-            let survey = surveyor.locate(listing, &cluster).await?;
-            let (auth, base) = (surveyor.auth().await, survey.listing.tail().0);
-            let stored_auth = match base.zip(auth) {
-                Some((base, auth)) if auth.differs_from(AuthState::UNUSED) => {
-                    surveyor.stored_auth(base).await?
-                }
-                Some(_) | None => None,
-            };
-            Ok::<_, SurveyError>(Box::new(Surveyed {
-                outdated: surveyor.outdated_snapshot(&survey.listing).await?,
-                survey,
-                cluster,
-                auth,
-                stored_auth,
-            }))
-        };
-        self.spawn(Task::Survey, None, async {
-            Completion::Surveyed(survey.await)
+        let surveyor = self.surveyor();
+        let takes_deltas = self.compares_history;
+        let disputed = self.disputed;
+
+        self.spawn(Task::Survey, None, async move {
+            let surveyed = Surveyed::take(&surveyor, takes_deltas, disputed).await;
+            Completion::Surveyed(surveyed.map(Box::new))
         });
     }
 
     pub(super) fn on_surveyed(&mut self, surveyed: Surveyed) -> Event {
-        let Survey {
-            listing,
-            history,
-            end,
-        } = surveyed.survey;
+        let listing = &surveyed.survey.listing;
         for foreign in listing.foreign() {
             tracing::debug!(%foreign, "skipped an object that is not a snapshot");
         }
-        let (id, (full, deltas)) = (listing.timeline().id, listing.tail());
+        self.publish_newest_chain(listing);
+
+        self.own = Some(Arc::new(OwnTimeline::new(listing, &surveyed.cluster)));
+        self.disputed = None;
+        self.end = surveyed.survey.end;
+        self.stored_auth = surveyed.stored_auth;
+        self.next_audit = Instant::now();
+        self.handover_end = Instant::now() + HANDOVER_PERIOD;
+
+        self.feed(Event::Surveyed {
+            store: Box::new(StoreView::of(listing)),
+            etcd: surveyed.cluster.revision,
+            history: surveyed.history_for_deltas(),
+        });
+        self.on_audited(surveyed.into_audit_report())
+    }
+
+    fn publish_newest_chain(&self, listing: &Listing) {
+        let (full, deltas) = listing.tail();
         self.notice(Notice::Surveyed {
             full: full.cloned(),
             deltas: deltas.to_vec(),
         });
+
         // A restore stores the first snapshot of its timeline without renewing the Lease.
-        if let Some(name) = full
-            .map(|it| &it.key.name)
-            .filter(|_| id != TimelineId::INITIAL)
+        if listing.timeline().id != TimelineId::INITIAL
+            && let Some(full) = full
         {
+            let name = &full.key.name;
             self.leases
-                .send_modify(|it| it.full = Some((name.last(), name.created().time())));
+                .send_modify(|leases| leases.full = Some((name.last(), name.created().time())));
         }
-        (self.next_audit, self.handover_end) = (Instant::now(), Instant::now() + HANDOVER_PERIOD);
-        self.own = Some(Arc::new(OwnTimeline::new(&listing, &surveyed.cluster)));
-        (self.end, self.disputed, self.stored_auth) = (end, None, surveyed.stored_auth);
-        // An encrypted delta must not depend on plaintext, which a restore refuses.
-        let has_plaintext = (surveyed.outdated.as_ref()).is_some_and(|it| !it.name.is_encrypted());
-        let history = if has_plaintext && history == History::Same {
-            History::Unknown
-        } else {
-            history
-        };
-        self.feed(Event::Surveyed {
-            store: Box::new(StoreView::of(&listing)),
-            etcd: surveyed.cluster.revision,
-            history,
-        });
-        self.on_audited(AuditReport {
-            verdict: if listing.tail_overlaps() {
-                Verdict::Overlapping
-            } else {
-                Verdict::Continue
-            },
-            standing: Standing::of(listing.timelines(), id),
-            auth: surveyed.auth,
-            outdated: surveyed.outdated,
-            objects: 0,
-            unrestorable: None,
-            baseline: None,
-        })
     }
 
     pub(super) fn audit(&mut self) {
         let Some(own) = self.own.clone() else { return };
         let surveyor = self.surveyor();
+        let baseline = self.recent_baseline();
+
         self.postpone_audit(Duration::ZERO);
-        // The margin lets garbage collection, which audits too, list the store first.
-        let limit = self
-            .listing_interval
-            .map(|it| it + self.audit_period() + AUDIT_DELAY);
-        let baseline = self
-            .baseline
-            .clone()
-            .filter(|it| Some(it.listed_at.elapsed()) < limit);
         self.spawn(Task::Audit, None, async move {
-            if let Some(baseline) = baseline
-                && baseline.recipients == surveyor.recipients()
-                && baseline.auth == surveyor.auth().await
-            {
-                match surveyor.spot_check(&own, baseline.check).await {
-                    Ok(Some(check)) => {
-                        return Completion::SpotChecked(Box::new(Baseline { check, ..*baseline }));
-                    }
-                    Ok(None) => {}
-                    Err(error) => return Completion::Audited(Err(error)),
-                }
-            }
-            Completion::Audited(
-                AuditReport::take(&surveyor, &own, false)
-                    .await
-                    .map(|(report, _)| report),
-            )
+            spot_check_or_audit(&surveyor, &own, baseline).await
         });
+    }
+
+    /// Returns the baseline for a spot check, unless the store is small or a complete listing is due.
+    fn recent_baseline(&self) -> Option<Box<Baseline>> {
+        // The margin lets garbage collection, which audits too, list the store first.
+        let margin = self.audit_period() + AUDIT_DELAY;
+        let max_age = self.listing_interval? + margin;
+
+        self.baseline
+            .clone()
+            .filter(|baseline| baseline.listed_at.elapsed() < max_age)
+    }
+
+    /// A full snapshot may have cleared the baseline during the spot check, or garbage collection may have set a newer one.
+    /// The result of the spot check must undo neither.
+    pub(super) fn on_spot_checked(&mut self, advanced: Box<Baseline>) {
+        if let Some(baseline) = &mut self.baseline
+            && baseline.listed_at <= advanced.listed_at
+        {
+            *baseline = advanced;
+        }
     }
 
     /// Replaces an audit in progress, which could require the full snapshot that has just been stored. The delay keeps a
@@ -237,109 +222,140 @@ impl Driver {
     }
 
     pub(super) fn on_audited(&mut self, report: AuditReport) -> Event {
-        let AuditReport {
-            verdict,
-            unrestorable,
-            standing,
-            auth,
-            outdated,
-            objects,
-            baseline,
-        } = report;
+        let period = audit::period(self.options.config.delta_period);
         self.listing_interval =
-            listing_interval(objects, audit::period(self.options.config.delta_period))
-                .map(jiff::SignedDuration::unsigned_abs);
-        self.baseline = baseline.filter(|it| {
-            verdict == Verdict::Continue
-                && unrestorable.is_none()
-                && it.listed_at >= self.handover_end
-        });
-        match verdict {
-            Verdict::Continue => {}
-            Verdict::Claim => self.feed(Event::FullRequired(FullSnapshotReason::Superseded)),
-            Verdict::Broken => {
-                let why = unrestorable
-                    .clone()
-                    .unwrap_or_else(|| "snapshots are missing from the store".to_owned());
-                self.feed(Event::FullRequired(FullSnapshotReason::Broken(why)));
+            listing_interval(report.object_count, period).map(SignedDuration::unsigned_abs);
+
+        // A spot check only confirms that nothing has changed. Its baseline must therefore be a healthy state, and must
+        // include the last uploads of a former leader.
+        let is_healthy = report.verdict == Verdict::Continue && report.unrestorable.is_none();
+        self.baseline = match report.baseline {
+            Some(baseline) if is_healthy && baseline.listed_at >= self.handover_end => {
+                Some(baseline)
             }
-            Verdict::Overlapping => self.feed(Event::FullRequired(FullSnapshotReason::Overlap)),
+            Some(_) | None => None,
+        };
+
+        match report.verdict {
+            Verdict::Continue => {}
+            Verdict::Claim => self.require_full(FullSnapshotReason::Superseded),
+            Verdict::Broken => {
+                let cause = report
+                    .unrestorable
+                    .as_deref()
+                    .unwrap_or("snapshots are missing from the store");
+                self.require_full(FullSnapshotReason::Broken(cause.to_owned()));
+            }
+            Verdict::Overlapping => self.require_full(FullSnapshotReason::Overlap),
             Verdict::Relocate => return Event::TimelineLost,
             Verdict::Disputed => {
-                tracing::warn!(timeline = %standing.timeline, "another cluster writes to this timeline");
-                self.disputed = Some(standing.timeline);
+                let timeline = report.standing.timeline;
+                tracing::warn!(%timeline, "another cluster writes to this timeline");
+                self.disputed = Some(timeline);
                 return Event::TimelineLost;
             }
         }
-        if auth.is_some_and(|it| it.differs_from(self.stored_auth.unwrap_or(AuthState::UNUSED))) {
-            self.feed(Event::FullRequired(FullSnapshotReason::AuthChanged));
-        }
-        self.replaced.take_if(|it| outdated.as_ref() != Some(it));
-        if outdated != self.replaced {
-            self.feed(Event::FullRequired(FullSnapshotReason::KeysChanged));
-        }
-        self.outdated = outdated;
-        let conflict = standing.conflict.clone();
-        if self.standing.borrow().as_ref() != Some(&standing) {
-            if let Some(conflict) = &conflict {
-                tracing::warn!(%conflict, "the backup store has another history");
-            }
-            if let Some(warning) = &standing.tag_warning {
-                tracing::warn!("{warning}");
-            }
-            self.standing.send_replace(Some(standing));
-        }
+
+        self.require_full_if_auth_changed(report.auth);
+        self.require_full_if_keys_changed(report.outdated);
+
+        let conflict = report.standing.conflict.clone();
+        self.publish_standing(report.standing);
         Event::Audited {
             conflict,
-            unrestorable,
+            unrestorable: report.unrestorable,
         }
     }
 
+    fn require_full(&mut self, reason: FullSnapshotReason) {
+        self.feed(Event::FullRequired(reason));
+    }
+
+    /// Deltas do not contain users and roles, so only a full snapshot can store their changes.
+    fn require_full_if_auth_changed(&mut self, auth: Option<AuthState>) {
+        let stored = self.stored_auth.unwrap_or(AuthState::UNUSED);
+        if auth.is_some_and(|auth| auth.differs_from(stored)) {
+            self.require_full(FullSnapshotReason::AuthChanged);
+        }
+    }
+
+    /// Replaces a chain whose `outdated` snapshot does not match the encryption keys. With a wrong clock, that snapshot can
+    /// remain in the newest chain after its replacement, and must not cause a full snapshot at every audit.
+    fn require_full_if_keys_changed(&mut self, outdated: Option<Key>) {
+        if self.replaced != outdated {
+            self.replaced = None;
+            if outdated.is_some() {
+                self.require_full(FullSnapshotReason::KeysChanged);
+            }
+        }
+        self.outdated = outdated;
+    }
+
+    fn publish_standing(&self, standing: Standing) {
+        if self.standing.borrow().as_ref() == Some(&standing) {
+            return;
+        }
+
+        if let Some(conflict) = &standing.conflict {
+            tracing::warn!(%conflict, "the backup store has another history");
+        }
+        if let Some(warning) = &standing.tag_warning {
+            tracing::warn!("{warning}");
+        }
+        self.standing.send_replace(Some(standing));
+    }
+
     /// Collects garbage only in an audited listing. The full snapshot of a second writer would otherwise supersede this
-    /// cluster's chain.
+    /// cluster's chain. A snapshot that arrives after the audit is not in that listing, so it supersedes nothing.
     pub(super) fn collect(&mut self) {
         let Some(own) = self.own.clone() else { return };
-        if self
-            .collected_at
-            .is_some_and(|it| Some(it.elapsed()) < self.listing_interval)
+
+        // A large store is listed at most once per interval. The snapshotter still expects the run to end.
+        if let Some(collected_at) = self.collected_at
+            && let Some(interval) = self.listing_interval
+            && collected_at.elapsed() < interval
         {
-            return self.spawn(Task::Collect, None, async {
+            self.spawn(Task::Collect, None, async {
                 Completion::Event(Event::Collected)
             });
+            return;
         }
         self.collected_at = Some(Instant::now());
-        let (surveyor, location) = (self.surveyor(), self.location.clone());
-        let (collector, work) = (Arc::clone(&self.collector), self.work.clone());
-        // The number of the task that is spawned next.
-        let number = (Task::Collect, self.numbers + 1);
+
         // With equal periods, the next collection must come before the next audit, or both would list the store.
         self.postpone_audit(self.audit_period() / 20);
+
+        let surveyor = self.surveyor();
+        let location = self.location.clone();
+        let collector = Arc::clone(&self.collector);
+        let completions = self.completion_sender.clone();
+        let task_id = self.next_task_id(Task::Collect);
         self.spawn(Task::Collect, None, async move {
-            let (
-                report,
-                Audited {
-                    listing, listed, ..
-                },
-            ) = match AuditReport::take(&surveyor, &own, false).await {
-                Ok((report, audited)) if report.permits_writes() => (report, audited),
-                Ok((report, _)) => return Completion::Audited(Ok(report)),
-                Err(error) => {
-                    tracing::warn!(%error, "garbage collection skipped");
-                    return match error {
-                        SurveyError::Store(error) => Completion::Collected(Err(error)),
-                        SurveyError::Etcd(_) => Completion::Event(Event::Collected),
-                    };
-                }
+            let (report, audited) = match AuditReport::take(&surveyor, &own, false).await {
+                Ok(result) => result,
+                Err(error) => return skip_collection(error),
             };
+            if !report.permits_writes() {
+                return Completion::Audited(Ok(report));
+            }
+
             // The receiver is gone only if the driver has been dropped.
-            let _ = work.send((number, Completion::Audited(Ok(report)))).await;
-            Completion::Collected(
-                collector
-                    .lock()
-                    .await
-                    .run_listed(&location, &listing, listed, now())
-                    .await,
-            )
+            let _ = completions
+                .send((task_id, Completion::Audited(Ok(report))))
+                .await;
+
+            let mut collector = collector.lock().await;
+            let round = collector.run_listed(&location, &audited.listing, audited.listed, now());
+            Completion::Collected(round.await)
         });
+    }
+}
+
+/// Nothing is deleted without an audit. Only an error of the store counts as a failed collection.
+fn skip_collection(error: SurveyError) -> Completion {
+    tracing::warn!(%error, "garbage collection skipped");
+    match error {
+        SurveyError::Store(error) => Completion::Collected(Err(error)),
+        SurveyError::Etcd(_) => Completion::Event(Event::Collected),
     }
 }
