@@ -3,7 +3,8 @@
 //! # Invariant
 //!
 //! A copy never deletes, overwrites or hides a backup that only the destination has had, unless the user accepts that
-//! loss. After a complete copy without such a loss, both stores restore the same data. The source is only read.
+//! loss. After a complete copy, both stores restore the same data, unless the destination has a newer timeline, which
+//! causes a warning. The source is only read.
 //!
 //! Merely adding objects can lose data, because a restore takes the highest revision of the newest timeline. A cluster
 //! that uses the destination would then restore the source's data. [`plan`] therefore reports the following findings, and
@@ -15,8 +16,8 @@
 //! | A record with the ID of another history of the source: [`in_use`] | refuse | store the source's record |
 //! | Snapshots that a restore would mix with the copies: [`conflicts`] | refuse | verify the source, then **delete** them |
 //! | Snapshots that a copied record would move to another timeline: [`stale`] | refuse | refuse |
-//! | A snapshot with another size that is intact and not an earlier copy | refuse | **overwrite** it |
-//! | Any other snapshot with another size | **overwrite** it | **overwrite** it |
+//! | An intact snapshot with a source's name but another size, unless it is an earlier copy | refuse | **overwrite** it |
+//! | Any other difference in size, including a size that only one store lists | **overwrite** it | **overwrite** it |
 //!
 //! If there is nothing to copy, the caller neither refuses nor deletes anything. A copy is not a mirror: the snapshots
 //! that garbage collection has deleted at the source stay at the destination.
