@@ -5,7 +5,6 @@ mod sample;
 use druid_etcd_format::Revision;
 
 use super::listing::Object;
-use super::names::Kind;
 pub use sample::Sample;
 
 /// Two snapshots whose events must be equal in a range of revisions.
@@ -29,23 +28,11 @@ pub enum Agreement {
 
 impl Comparison {
     /// Compares the revisions in the name of `object`.
-    pub fn of(object: &Object, witness: &Object) -> Self {
+    pub fn between(object: &Object, witness: &Object) -> Self {
         Self {
-            first: first(object),
-            last: last(object),
+            first: object.first_revision(),
+            last: object.last_revision(),
             objects: Box::new([object.clone(), witness.clone()]),
         }
     }
-}
-
-/// A full snapshot is represented by its last revision, because diverged histories share their earlier revisions.
-pub(super) fn first(object: &Object) -> Revision {
-    match object.key.name.kind() {
-        Kind::Full => last(object),
-        Kind::Delta { start } => start,
-    }
-}
-
-pub(super) fn last(object: &Object) -> Revision {
-    object.key.name.last()
 }

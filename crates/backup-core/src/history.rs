@@ -12,7 +12,6 @@ use druid_util::sha256::Sha256;
 use super::database::{self, CopyError};
 use super::delta::{Change, Event};
 use super::listing::{Listing, Object};
-use super::names::Kind;
 
 /// A digest of the events of one revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,13 +43,18 @@ impl Fingerprint {
 
 /// Returns a delta that contains the revision, or else the first full snapshot that reaches it.
 pub fn object_covering(listing: &Listing, at: Revision) -> Option<&Object> {
-    let all = || listing.snapshots().iter().filter(|it| it.readable());
-    let has = |it: &&Object| match it.key.name.kind() {
-        Kind::Full => false,
-        Kind::Delta { start } => start <= at && at <= it.key.name.last(),
+    let readable = || {
+        listing
+            .snapshots()
+            .iter()
+            .filter(|snapshot| snapshot.readable())
     };
-    let full = |it: &&Object| it.key.name.kind() == Kind::Full && at <= it.key.name.last();
-    all().find(has).or_else(|| all().find(full))
+
+    readable()
+        .find(|snapshot| snapshot.is_delta_with(at))
+        .or_else(|| {
+            readable().find(|snapshot| snapshot.is_full() && at <= snapshot.last_revision())
+        })
 }
 
 /// Returns the fingerprint of a revision in a database, or `None` if the revision was compacted.
@@ -67,8 +71,12 @@ pub fn of_database<S: ReadAt>(
         }
         Ok(())
     })?;
+
     let (_, compacted) = database::meta(&mut reader)?;
-    Ok(events.fingerprint().filter(|_| compacted <= at))
+    if at < compacted {
+        return Ok(None);
+    }
+    Ok(events.fingerprint())
 }
 
 /// Computes the fingerprint of the last revision in an ordered stream of events.

@@ -1,9 +1,9 @@
-//! Builds snapshot chains from the listing of a backup store.
+//! The objects of a backup store, sorted and assigned to timelines.
 //!
-//! Objects are ordered as in etcd-backup-restore: by last revision, then by time. Nothing else links them, so a chain
-//! is a full snapshot followed by deltas without a gap. Unlike etcd-backup-restore, druid accepts overlapping deltas
-//! from two writers, and full snapshots that contain more than their names indicate. If data is missing, the error
-//! names the object after the gap and carries the restorable part of the chain.
+//! Objects are ordered as in etcd-backup-restore: by last revision, then by time. "Newest" and "oldest" refer to this
+//! order. Nothing else links the objects, so a [`Chain`] is a full snapshot followed by deltas without a gap.
+
+mod chain;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +16,7 @@ use super::codec::Codec;
 use super::copied;
 use super::names::{Key, Kind, Name, NameError, Prefix, Suffix, UnixSeconds};
 use super::timeline::{SelectError, Timeline, TimelineId, TimelineSelector, Timelines};
+pub use chain::{Chain, Delta};
 
 /// An entry in a backup store listing.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,8 +27,36 @@ pub struct Object {
 }
 
 impl Object {
-    fn last(&self) -> Revision {
+    pub(crate) fn is_full(&self) -> bool {
+        self.key.name.kind() == Kind::Full
+    }
+
+    pub(crate) fn is_delta(&self) -> bool {
+        !self.is_full()
+    }
+
+    /// Returns the first revision in the name of a delta. A full snapshot is represented by its last revision, because
+    /// diverged histories share their earlier revisions.
+    pub(crate) fn first_revision(&self) -> Revision {
+        match self.key.name.kind() {
+            Kind::Full => self.last_revision(),
+            Kind::Delta { start } => start,
+        }
+    }
+
+    /// Returns the last revision in the name. A full snapshot may contain later revisions.
+    pub(crate) fn last_revision(&self) -> Revision {
         self.key.name.last()
+    }
+
+    /// Returns whether this is a delta whose name includes the revision.
+    pub fn is_delta_with(&self, revision: Revision) -> bool {
+        self.is_delta() && (self.first_revision()..=self.last_revision()).contains(&revision)
+    }
+
+    /// Returns the time in the name, which comes from the writer's clock. [`Listing::date`] corrects a wrong clock.
+    pub(crate) fn named_time(&self) -> Timestamp {
+        self.key.name.created().time()
     }
 
     /// Returns a defect that is visible in the listing.
@@ -119,14 +148,16 @@ impl Listing {
         self.snapshots.append(&mut self.others);
         // Ties are broken by the full key, so the result does not depend on the store's listing order.
         self.snapshots.sort_by(|a, b| {
-            let order = |it: &Object| (it.last(), it.key.name.created());
+            let order = |snapshot: &Object| (snapshot.last_revision(), snapshot.key.name.created());
             order(a).cmp(&order(b)).then_with(|| a.cmp(b))
         });
+
         self.timelines.measure(
             self.snapshots
                 .iter()
                 .map(|it| (&it.key, self.skew.date(&it.key.name))),
         );
+
         let selected = self.timeline().id;
         let is_other = |it: &mut Object| self.timelines.owner(&it.key) != selected;
         self.others = self.snapshots.extract_if(.., is_other).collect();
@@ -258,16 +289,22 @@ impl Listing {
     /// Returns each delta whose last revision is also in another delta, together with that other delta. The two have
     /// the same events for that revision unless different clusters wrote them.
     pub fn overlaps(&self) -> Vec<(&Object, &Object)> {
+        let highest_first = self.snapshots.iter().rev();
+        let deltas = highest_first.filter(|snapshot| snapshot.is_delta() && snapshot.readable());
+
         let mut overlaps = Vec::new();
         // The delta with the lowest start among those that end no earlier than the visited one.
         let mut widest: Option<&Object> = None;
-        let is_delta = |it: &&Object| it.key.name.kind() != Kind::Full && it.readable();
-        for delta in self.snapshots.iter().rev().filter(is_delta) {
-            let covering = widest.filter(|it| start(it) <= delta.last());
-            overlaps.extend(covering.map(|it| (delta, it)));
-            widest = widest
-                .filter(|it| start(it) <= start(delta))
-                .or(Some(delta));
+        for delta in deltas {
+            if let Some(widest) = widest
+                && widest.first_revision() <= delta.last_revision()
+            {
+                overlaps.push((delta, widest));
+            }
+
+            if widest.is_none_or(|widest| delta.first_revision() < widest.first_revision()) {
+                widest = Some(delta);
+            }
         }
         overlaps
     }
@@ -289,17 +326,23 @@ impl Listing {
 
     /// Returns the full snapshots, newest first, which is the order in which a restore tries them.
     pub fn bases(&self) -> impl Iterator<Item = &Object> {
-        let is_full = |it: &&Object| it.key.name.kind() == Kind::Full;
-        self.snapshots.iter().rev().filter(is_full)
+        self.snapshots.iter().rev().filter(|it| it.is_full())
     }
 
     /// Returns the newest full snapshot and the deltas beyond it, without checking for gaps. If there is no full
     /// snapshot, all deltas are returned.
     pub fn tail(&self) -> (Option<&Object>, &[Object]) {
-        let full = self.bases().next();
-        let covered = |it: &Object| full.is_some_and(|full| it.last() <= full.last());
-        let covered = self.snapshots.partition_point(covered);
-        (full, self.snapshots.get(covered..).unwrap_or_default())
+        let Some(full) = self.bases().next() else {
+            return (None, &self.snapshots);
+        };
+
+        let covered = self
+            .snapshots
+            .partition_point(|snapshot| snapshot.last_revision() <= full.last_revision());
+        (
+            Some(full),
+            self.snapshots.get(covered..).unwrap_or_default(),
+        )
     }
 
     /// Returns whether garbage collection has run since an `earlier` listing: snapshots are gone, but the selected timeline
@@ -313,11 +356,11 @@ impl Listing {
 
     /// Returns whether deltas after the newest full snapshot overlap. etcd-backup-restore cannot restore such a chain.
     pub fn tail_overlaps(&self) -> bool {
-        let deltas = self.tail().1;
+        let (_, deltas) = self.tail();
         deltas
             .iter()
             .zip(deltas.iter().skip(1))
-            .any(|(earlier, later)| start(later) <= earlier.last())
+            .any(|(earlier, later)| later.first_revision() <= earlier.last_revision())
     }
 
     /// Returns a copy without the matching snapshots. The same timeline stays selected.
@@ -339,99 +382,46 @@ impl Listing {
     /// Returns the objects that were created well after the highest full snapshot but start below it: full snapshots
     /// more than [`FULL_TIMESTAMP_TOLERANCE`] later, and deltas more than [`LEADER_CHANGE_TOLERANCE`] later. Either
     /// etcd resumed from an earlier revision or a clock is wrong, so the highest chain may not have the latest data.
-    ///
-    /// A delta that ends exactly at the full snapshot's revision is exempt. It was queued when the full snapshot
-    /// started, and earlier versions of druid named deltas after their upload time.
     pub fn newer_with_lower_revision(&self) -> impl Iterator<Item = &Object> {
-        let newest = self.bases().next().map(|it| &it.key.name);
-        self.snapshots.iter().filter(move |it| {
-            let name = &it.key.name;
-            newest.is_some_and(|newest| {
-                let later = name
-                    .created()
-                    .time()
-                    .duration_since(newest.created().time());
-                match name.kind() {
-                    Kind::Full => name.last() < newest.last() && later > FULL_TIMESTAMP_TOLERANCE,
-                    Kind::Delta { start } => {
-                        let waited = name.last() == newest.last();
-                        start <= newest.last() && later > LEADER_CHANGE_TOLERANCE && !waited
-                    }
-                }
-            })
+        let highest_full = self.bases().next();
+        self.snapshots.iter().filter(move |snapshot| {
+            highest_full.is_some_and(|full| is_newer_with_lower_revision(snapshot, full))
         })
     }
 
-    /// Returns the newest chain, based on names alone.
-    pub fn newest(&self) -> Result<Chain, Refusal> {
-        let Some(base) = self.bases().next() else {
-            return Err(match self.snapshots.first() {
-                None => Refusal::Empty {
-                    foreign: self.foreign.len(),
-                    parts: self.parts.len(),
-                    other_directory: self
-                        .foreign
-                        .iter()
-                        .find_map(other_directory)
-                        .map(str::to_owned),
-                },
-                Some(first) => Refusal::NoFull {
-                    deltas: self.snapshots.len(),
-                    first: Box::new(first.key.clone()),
-                },
-            });
-        };
-        self.chain(base, base.last())
+    /// Returns the refusal for a timeline that has no full snapshot.
+    fn explain_missing_base(&self) -> Refusal {
+        match self.snapshots.first() {
+            None => Refusal::Empty {
+                foreign: self.foreign.len(),
+                parts: self.parts.len(),
+                other_directory: self
+                    .foreign
+                    .iter()
+                    .find_map(other_directory)
+                    .map(str::to_owned),
+            },
+            Some(first) => Refusal::NoFull {
+                deltas: self.snapshots.len(),
+                first: Box::new(first.key.clone()),
+            },
+        }
     }
+}
 
-    /// Builds the chain for a base whose content reaches `holds`, which may exceed the revision in its name. Newer full
-    /// snapshots are ignored: the chain ends where its deltas end.
-    pub fn chain(&self, base: &Object, holds: Revision) -> Result<Chain, Refusal> {
-        if let Some(defect) = base.defect() {
-            let object = Box::new(base.key.clone());
-            return Err(Refusal::Base { object, defect });
+fn is_newer_with_lower_revision(snapshot: &Object, full: &Object) -> bool {
+    let newer_by = snapshot.named_time().duration_since(full.named_time());
+
+    match snapshot.key.name.kind() {
+        Kind::Full => {
+            snapshot.last_revision() < full.last_revision() && newer_by > FULL_TIMESTAMP_TOLERANCE
         }
-        if holds < base.last() {
-            return Err(Refusal::BaseHoldsLess {
-                object: Box::new(base.key.clone()),
-                named: base.last(),
-                holds,
-            });
+        // A delta that ends exactly at the full snapshot's revision is exempt. It was queued when the full snapshot
+        // started, and earlier versions of druid named deltas after their upload time.
+        Kind::Delta { .. } if snapshot.last_revision() == full.last_revision() => false,
+        Kind::Delta { start } => {
+            start <= full.last_revision() && newer_by > LEADER_CHANGE_TOLERANCE
         }
-        let above = |it: &&Object| it.last() > holds && it.key.name.kind() != Kind::Full;
-        let mut deltas: Vec<&Object> = self.snapshots.iter().filter(above).collect();
-        deltas.sort_by_key(|it| start(it));
-        let mut chain = Chain {
-            base: base.clone(),
-            deltas: Vec::new(),
-            superfluous: Vec::new(),
-            from: holds,
-            to: holds,
-        };
-        // The delta that extends furthest covers all others that connect, so each is considered only once.
-        let mut remaining = deltas.as_slice();
-        loop {
-            let connecting;
-            (connecting, remaining) =
-                remaining.split_at(remaining.partition_point(|it| start(it) <= chain.to.next()));
-            let Some(next) = furthest_connecting_delta(connecting, chain.to, Object::readable)
-            else {
-                break;
-            };
-            chain.deltas.push(Delta {
-                object: next.clone(),
-                after: chain.to,
-            });
-            chain.to = next.last();
-        }
-        let used: BTreeSet<&Object> = chain.deltas.iter().map(|it| &it.object).collect();
-        let superfluous = self
-            .snapshots
-            .iter()
-            .filter(above)
-            .filter(|it| it.last() <= chain.to && !used.contains(it));
-        chain.superfluous = superfluous.cloned().collect();
-        require_complete(&deltas, chain)
     }
 }
 
@@ -465,68 +455,6 @@ fn remedy(foreign: usize, other_directory: Option<&str>) -> String {
         Some(("", None)) => "found snapshots outside v2/: move them into v2/".to_owned(),
         Some((directory, None)) => format!("found snapshots in {directory}: rename that directory to v2/"),
     }
-}
-
-/// Returns the delta that connects to `to` and extends furthest. Ties go to the shortest, then the newest.
-fn furthest_connecting_delta<'a>(
-    deltas: &[&'a Object],
-    to: Revision,
-    wanted: impl Fn(&Object) -> bool,
-) -> Option<&'a Object> {
-    let connects = |it: &&Object| start(it) <= to.next() && it.last() > to && wanted(it);
-    let reach = |it: &&Object| (it.last(), start(it), it.key.name.created());
-    deltas.iter().copied().filter(connects).max_by_key(reach)
-}
-
-fn start(delta: &Object) -> Revision {
-    match delta.key.name.kind() {
-        Kind::Full => Revision::FIRST,
-        Kind::Delta { start } => start,
-    }
-}
-
-/// Fails if there are deltas beyond the end of the chain, and reports why they do not connect.
-fn require_complete(deltas: &[&Object], chain: Chain) -> Result<Chain, Refusal> {
-    if let Some(unreadable) = furthest_connecting_delta(deltas, chain.to, |_| true)
-        && let Some(defect) = unreadable.defect()
-    {
-        return Err(Refusal::Delta {
-            object: Box::new(unreadable.key.clone()),
-            defect,
-            reach: Box::new(chain),
-        });
-    }
-    let beyond = deltas.iter().filter(|it| it.last() > chain.to);
-    match beyond.min_by_key(|it| (start(it), it.last())) {
-        None => Ok(chain),
-        Some(next) => Err(Refusal::Hole {
-            missing_from: chain.to.next(),
-            start: start(next),
-            next: Box::new(next.key.clone()),
-            reach: Box::new(chain),
-        }),
-    }
-}
-
-/// A full snapshot and the deltas that, according to their names, follow it without a gap.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Chain {
-    pub base: Object,
-    /// In replay order.
-    pub deltas: Vec<Delta>,
-    /// Redundant deltas left by a second writer.
-    pub superfluous: Vec<Object>,
-    /// The revision of the base.
-    pub from: Revision,
-    /// The revision after all deltas are applied.
-    pub to: Revision,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Delta {
-    pub object: Object,
-    /// Events up to this revision are already applied and must be skipped.
-    pub after: Revision,
 }
 
 /// Why there is no chain to the newest revision.

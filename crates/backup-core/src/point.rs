@@ -2,6 +2,8 @@
 //!
 //! etcd records no time of a write. The timestamp of a revision is the time at which the snapshotter received its first
 //! event, and only deltas contain it.
+//!
+//! [`crate::restorable`] decides how a target is reached, and states what a restore guarantees.
 
 mod cut;
 pub mod fork;

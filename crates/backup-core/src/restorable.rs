@@ -1,12 +1,32 @@
 //! Decides step by step how to restore from a backup store that may contain corrupt objects.
 //!
-//! Only reading an object proves that it is intact. The caller therefore calls [`Request::next`], reads the requested
-//! objects, records the result in [`ReadSoFar`] and repeats. A corrupt object is skipped if other objects cover its
-//! revisions. Data is never lost silently: any loss requires [`Loss::Accepted`].
+//! # Invariant
+//!
+//! A restore reaches its target from intact snapshots of one timeline, or it is refused. It ends before its target only
+//! with [`Loss::Accepted`], and then reports what was lost.
+//!
+//! The invariant holds because every [`Route`] comes from `RoutePlanner::route`, which takes these steps:
+//!
+//! 1. Build a chain, which is a verified full snapshot (the *base*) and deltas without a gap. A corrupt object is skipped
+//!    if other objects cover its revisions. A chain that ends before the target is a loss. See `latest` and `targeted`.
+//! 2. Refuse if a second history may have more recent data, unless the user has named the base. See `second_history`.
+//! 3. End the chain where overlapping snapshots differ, which is a loss too. See `overlaps`.
+//! 4. Refuse any loss that the user has not accepted.
+//!
+//! The listing is the only evidence of what was backed up, so a restore cannot notice that the very last snapshots were
+//! deleted. A restore to a time also depends on clocks; a [`TimeWarning`] reports any reason to doubt them.
+//!
+//! # Reads
+//!
+//! Only reading an object proves that it is intact. The caller therefore calls [`RestoreRequest::next`], reads the
+//! requested objects, records the result in [`ReadSoFar`] and repeats. Most deltas are first read by the replay. If one is
+//! corrupt, the caller discards the output, records the corruption and requests the next step again.
 
 mod latest;
-mod one_history;
+mod overlaps;
+mod prediction;
 mod refusal;
+mod second_history;
 mod targeted;
 #[cfg(test)]
 mod tests;
@@ -16,10 +36,10 @@ use jiff::Timestamp;
 
 use super::agreement::Comparison;
 use super::listing::{Chain, Listing, Object};
-use super::names::Kind;
 pub use super::point::read_so_far::ReadSoFar;
-use super::point::{Cause, Target, TimeWarning};
+use super::point::{Cause, Nearest, Target, TimeWarning, Unreachable};
 use super::timeline::TimelineId;
+pub use prediction::{BackupCoverage, coverage_by_name, pending_comparison, predict};
 pub use refusal::Refusal;
 
 /// Whether a restore may end before its target.
@@ -40,18 +60,23 @@ pub enum BaseChoice {
 }
 
 impl BaseChoice {
-    fn admits(&self, object: &Object) -> bool {
-        let name = &object.key.name;
-        name.kind() == Kind::Full
-            && match self {
-                Self::Newest => true,
-                Self::At(path) => path.trim().rsplit('/').next() == Some(&*name.to_string()),
+    fn admits(&self, snapshot: &Object) -> bool {
+        if !snapshot.is_full() {
+            return false;
+        }
+
+        match self {
+            Self::Newest => true,
+            Self::At(path) => {
+                let file_name = path.trim().rsplit('/').next();
+                file_name == Some(&*snapshot.key.name.to_string())
             }
+        }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum RestoreStep {
     Read(Read),
     /// Replay a chain whose base is verified.
     Replay(Route),
@@ -64,6 +89,7 @@ pub enum Read {
     Base(Object),
     /// Record where the time divides this delta.
     Cut(Object, Timestamp),
+    /// Record whether two snapshots have the same events.
     Compare(Comparison),
 }
 
@@ -76,83 +102,79 @@ pub struct Route {
     pub lost: Option<Box<Refusal>>,
 }
 
-/// Why there is no route yet.
-enum Stop {
-    Read(Box<Read>),
-    Refused(Refusal),
-}
+impl Route {
+    fn lossless(chain: Chain) -> Self {
+        Self { chain, lost: None }
+    }
 
-impl From<Read> for Stop {
-    fn from(read: Read) -> Self {
-        Self::Read(Box::new(read))
+    fn lossy(chain: Chain, loss: Refusal) -> Self {
+        Self {
+            chain,
+            lost: Some(Box::new(loss)),
+        }
     }
 }
 
-impl From<Refusal> for Stop {
+/// Why there is no route. A missing read interrupts the planning like an error, so no rule continues on an assumption.
+enum NoRoute {
+    NeedsRead(Box<Read>),
+    Refused(Refusal),
+}
+
+impl From<Read> for NoRoute {
+    fn from(read: Read) -> Self {
+        Self::NeedsRead(Box::new(read))
+    }
+}
+
+impl From<Refusal> for NoRoute {
     fn from(refusal: Refusal) -> Self {
         Self::Refused(refusal)
     }
 }
 
+impl From<Comparison> for NoRoute {
+    fn from(missing: Comparison) -> Self {
+        Read::Compare(missing).into()
+    }
+}
+
 /// A restore whose timeline is selected.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct RestoreRequest {
     /// The timeline that contains the target is selected.
     listing: Listing,
     /// The timeline from which the target was looked up.
-    origin: TimelineId,
-    choice: BaseChoice,
+    start_timeline: TimelineId,
+    base_choice: BaseChoice,
     target: Target,
     loss: Loss,
 }
 
-impl Request {
+impl RestoreRequest {
     /// Selects the timeline of the chosen base, or else the timeline on which the listing's cluster had the target.
     pub fn new(
         listing: &Listing,
-        choice: &BaseChoice,
+        base_choice: &BaseChoice,
         target: Target,
         loss: Loss,
         now: Timestamp,
     ) -> Result<Self, Refusal> {
-        let (timelines, origin) = (listing.timelines(), origin(listing, choice)?);
-        let timeline = match (choice, target) {
-            (BaseChoice::At(_), _) | (BaseChoice::Newest, Target::Latest) => origin,
-            (BaseChoice::Newest, Target::Revision(revision)) => {
-                timelines.at_revision(origin, revision)
-            }
-            (BaseChoice::Newest, Target::Time(time)) => timelines.at_time(origin, time),
+        let start_timeline = start_timeline(listing, base_choice)?;
+        let timeline = match base_choice {
+            BaseChoice::At(_) => start_timeline,
+            BaseChoice::Newest => timeline_with_target(listing, start_timeline, target),
         };
-        // Garbage collection may have emptied an ancestor.
-        let is_stored = timelines.populated().any(|it| it.id == timeline);
+
         let request = Self {
-            listing: listing.on(if is_stored { timeline } else { origin }),
-            origin,
-            choice: choice.clone(),
+            listing: listing.on(timeline),
+            start_timeline,
+            base_choice: base_choice.clone(),
             target,
             loss,
         };
-        // The host's clock may be slow.
-        let now = now.max(listing.latest_upload().unwrap_or(now));
-        if matches!(target, Target::Time(time) if time > now) {
-            return Err(targeted::unreachable(
-                &request,
-                &ReadSoFar::default(),
-                Cause::Future { now },
-                None,
-            ));
-        }
+        request.require_past_target(now)?;
         Ok(request)
-    }
-
-    fn latest(listing: &Listing, loss: Loss) -> Result<Self, Refusal> {
-        Self::new(
-            listing,
-            &BaseChoice::Newest,
-            Target::Latest,
-            loss,
-            Timestamp::MAX,
-        )
     }
 
     /// Returns the listing in which the timeline of the target is selected.
@@ -161,11 +183,21 @@ impl Request {
     }
 
     /// Returns the next step of the restore.
-    pub fn next(&self, known: &ReadSoFar) -> Result<Step, Refusal> {
-        match self.route(known) {
-            Ok(route) => Ok(Step::Replay(route)),
-            Err(Stop::Read(read)) => Ok(Step::Read(*read)),
-            Err(Stop::Refused(refusal)) => Err(refusal),
+    pub fn next(&self, known: &ReadSoFar) -> Result<RestoreStep, Refusal> {
+        let Some(newest_base) = self.eligible_bases(known).next() else {
+            return Err(self.explain_missing_base(known));
+        };
+        let planner = RoutePlanner {
+            request: self,
+            known,
+            intact: self.listing.without(|key| known.damaged.contains_key(key)),
+            newest_base,
+        };
+
+        match planner.route() {
+            Ok(route) => Ok(RestoreStep::Replay(route)),
+            Err(NoRoute::NeedsRead(read)) => Ok(RestoreStep::Read(*read)),
+            Err(NoRoute::Refused(refusal)) => Err(refusal),
         }
     }
 
@@ -177,64 +209,56 @@ impl Request {
         }
     }
 
-    fn route(&self, known: &ReadSoFar) -> Result<Route, Stop> {
-        let newest = self
-            .bases(known)
-            .next()
-            .ok_or_else(|| self.no_base(known))?;
-        let intact = self.listing.without(|key| known.damaged.contains_key(key));
-        let Route { mut chain, lost } = match self.target {
-            Target::Latest => latest::route(self, &intact, newest, known),
-            Target::Revision(revision) => targeted::to_revision(self, &intact, known, revision),
-            Target::Time(time) => targeted::to_time(self, &intact, newest, known, time),
-        }?;
-        if self.choice == BaseChoice::Newest
-            && let Some(refusal) =
-                one_history::second_history(&self.listing, &chain, known).map_err(Read::Compare)?
-        {
-            return Err(refusal.into());
+    /// A time in the future would restore the latest revision, including the writes that the user wants to undo.
+    fn require_past_target(&self, host_time: Timestamp) -> Result<(), Refusal> {
+        // The host's clock may be slow.
+        let now = host_time.max(self.listing.latest_upload().unwrap_or(host_time));
+
+        if matches!(self.target, Target::Time(time) if time > now) {
+            return Err(self.unreachable(&ReadSoFar::default(), Cause::Future { now }, None));
         }
-        let lost = match one_history::dispute(&intact, &chain, known).map_err(Read::Compare)? {
-            Some((undisputed, refusal)) => {
-                truncate(&mut chain, undisputed);
-                Some(refusal)
-            }
-            None => lost.map(|it| *it),
-        };
-        let lost = lost.map(|it| self.permit(it)).transpose()?;
-        Ok(Route { chain, lost })
+        Ok(())
     }
 
-    /// Fails unless data loss is accepted.
-    fn permit(&self, lost: Refusal) -> Result<Box<Refusal>, Refusal> {
+    /// Fails with the description of a data loss unless the user has accepted data loss.
+    fn require_accepted(&self, loss: &Refusal) -> Result<(), Refusal> {
         match self.loss {
-            Loss::Refused => Err(lost),
-            Loss::Accepted => Ok(Box::new(lost)),
+            Loss::Refused => Err(loss.clone()),
+            Loss::Accepted => Ok(()),
         }
     }
 
-    /// Returns the eligible full snapshots, newest first.
-    fn bases(&self, known: &ReadSoFar) -> impl Iterator<Item = &Object> {
+    /// Returns the full snapshots that match the user's choice and are not known to be corrupt, newest first.
+    fn eligible_bases(&self, known: &ReadSoFar) -> impl Iterator<Item = &Object> {
         self.listing
             .bases()
-            .filter(|it| known.is_usable(it) && self.choice.admits(it))
+            .filter(|base| known.is_usable(base) && self.base_choice.admits(base))
     }
 
-    fn no_base(&self, known: &ReadSoFar) -> Refusal {
+    /// Explains why the selected timeline has no eligible base. Another timeline has different data, so it is only
+    /// suggested to the user, and is never a fallback.
+    fn explain_missing_base(&self, known: &ReadSoFar) -> Refusal {
         let listing = &self.listing;
-        let chosen = listing.bases().find(|it| self.choice.admits(it)).cloned();
-        let cause = match chosen.map_or_else(|| listing.newest().map(|it| it.base), Ok) {
-            Ok(newest) => Refusal::NoBase {
+
+        let unusable_base = match listing.bases().find(|base| self.base_choice.admits(base)) {
+            Some(chosen) => Ok(chosen.clone()),
+            None => listing.newest().map(|chain| chain.base),
+        };
+        let cause = match unusable_base {
+            Ok(base) => Refusal::NoBase {
                 count: listing.bases().count(),
-                why: known.damage(&newest).unwrap_or_default(),
-                object: Box::new(newest.key),
+                why: known.damage(&base).unwrap_or_default(),
+                object: Box::new(base.key),
             },
             Err(refusal) => Refusal::Nothing(refusal),
         };
-        let others = listing
+
+        let newest_timeline_with_base = listing
             .all_snapshots()
-            .filter(|it| self.choice.admits(it) && known.is_usable(it));
-        match others.map(|it| listing.timelines().owner(&it.key)).max() {
+            .filter(|snapshot| self.base_choice.admits(snapshot) && known.is_usable(snapshot))
+            .map(|base| listing.timelines().owner(&base.key))
+            .max();
+        match newest_timeline_with_base {
             Some(other) => Refusal::NoBaseOnTimeline {
                 timeline: listing.timeline().id,
                 cause: Box::new(cause),
@@ -243,72 +267,109 @@ impl Request {
             None => cause,
         }
     }
+
+    /// Returns the refusal of the target, which suggests the restorable revisions around `pivot`.
+    fn unreachable(&self, known: &ReadSoFar, cause: Cause, pivot: Option<Revision>) -> Refusal {
+        let searched = self.listing.timeline().id;
+        let other_timelines = self
+            .listing
+            .timelines()
+            .populated()
+            .map(|timeline| timeline.id)
+            .filter(|id| *id != searched)
+            .collect();
+
+        Refusal::Unreachable(Box::new(Unreachable {
+            target: self.target,
+            cause,
+            nearest: Nearest::around(&self.listing, self.start_timeline, known, pivot),
+            timeline: searched,
+            other_timelines,
+        }))
+    }
 }
 
-fn origin(listing: &Listing, choice: &BaseChoice) -> Result<TimelineId, Refusal> {
-    let BaseChoice::At(name) = choice else {
+/// Plans the route of a request from the objects that were read so far.
+struct RoutePlanner<'a> {
+    request: &'a RestoreRequest,
+    known: &'a ReadSoFar,
+    /// The listing without the objects that a read has shown to be corrupt. Chains are built from this listing, but their
+    /// loss is measured against the complete listing of the request.
+    intact: Listing,
+    /// The first of the [eligible bases](RestoreRequest::eligible_bases).
+    newest_base: &'a Object,
+}
+
+impl RoutePlanner<'_> {
+    fn route(&self) -> Result<Route, NoRoute> {
+        let request = self.request;
+
+        let mut route = match request.target {
+            Target::Latest => self.route_to_latest()?,
+            Target::Revision(revision) => self.route_to_revision(revision)?,
+            Target::Time(time) => self.route_to_time(time)?,
+        };
+
+        if request.base_choice == BaseChoice::Newest {
+            second_history::require_single_history(&request.listing, &route.chain, self.known)?;
+        }
+
+        // A dispute shortens the chain further, so it replaces any other reason for a loss.
+        if let Some(dispute) = overlaps::find_dispute(&self.intact, &route.chain, self.known)? {
+            route.chain.truncate(dispute.last_undisputed);
+            route.lost = Some(Box::new(dispute.refusal));
+        }
+
+        if let Some(loss) = &route.lost {
+            request.require_accepted(loss)?;
+        }
+        Ok(route)
+    }
+
+    /// Returns the actual revision of a full snapshot, or requests the read that verifies the snapshot.
+    fn require_verified(&self, base: &Object) -> Result<Revision, NoRoute> {
+        match self.known.holds.get(&base.key) {
+            Some(revision) => Ok(*revision),
+            None => Err(Read::Base(base.clone()).into()),
+        }
+    }
+}
+
+/// Returns the timeline of the base that the user has named, or else the selected timeline of the listing.
+fn start_timeline(listing: &Listing, base_choice: &BaseChoice) -> Result<TimelineId, Refusal> {
+    let BaseChoice::At(path) = base_choice else {
         listing.require_unambiguous()?;
         return Ok(listing.timeline().id);
     };
+
     // If timelines share a name, the directory decides, and otherwise the selected timeline, which is listed last.
-    let directory = name.rsplit('/').nth(1);
-    let named = listing.all_snapshots().filter(|it| choice.admits(it));
-    let base = named.max_by_key(|it| it.key.to_string().rsplit('/').nth(1) == directory);
-    let base = base.ok_or_else(|| Refusal::NoSuchBase { name: name.clone() })?;
-    Ok(listing.timelines().owner(&base.key))
+    let mut matches = listing
+        .all_snapshots()
+        .filter(|snapshot| base_choice.admits(snapshot));
+    let in_named_directory = matches
+        .clone()
+        .rfind(|base| directory_name(&base.key.to_string()) == directory_name(path));
+
+    match in_named_directory.or_else(|| matches.next_back()) {
+        Some(base) => Ok(listing.timelines().owner(&base.key)),
+        None => Err(Refusal::NoSuchBase { name: path.clone() }),
+    }
 }
 
-/// Returns the actual revision of a full snapshot, or requests it.
-fn holds(base: &Object, known: &ReadSoFar) -> Result<Revision, Stop> {
-    let holds = known.holds.get(&base.key).copied();
-    holds.ok_or_else(|| Read::Base(base.clone()).into())
+fn directory_name(path: &str) -> Option<&str> {
+    path.rsplit('/').nth(1)
 }
 
-fn truncate(chain: &mut Chain, last: Revision) {
-    chain.to = chain.to.min(last);
-    chain.deltas.retain(|it| it.after < last);
-    chain.superfluous.retain(|it| it.key.name.last() <= last);
-}
-
-/// Predicts a restore of the latest revision. Unread objects are judged by their names.
-pub fn predict(listing: &Listing, known: &ReadSoFar, loss: Loss) -> Result<Route, Refusal> {
-    let assumed = ReadSoFar {
-        trusts_names: true,
-        ..known.with_named_revisions(listing)
+/// Returns the timeline on which the cluster of timeline `start` had the target.
+fn timeline_with_target(listing: &Listing, start: TimelineId, target: Target) -> TimelineId {
+    let timelines = listing.timelines();
+    let found = match target {
+        Target::Latest => start,
+        Target::Revision(revision) => timelines.at_revision(start, revision),
+        Target::Time(time) => timelines.at_time(start, time),
     };
-    let request = Request::latest(listing, loss)?;
-    match request.next(&assumed)? {
-        Step::Replay(route) => Ok(route),
-        // Not expected: the result of every read is known or assumed.
-        Step::Read(_) => Err(request.no_base(known)),
-    }
-}
 
-/// Returns a comparison whose result could change the prediction.
-pub fn pending_comparison(listing: &Listing, known: &ReadSoFar) -> Option<Comparison> {
-    let request = Request::latest(listing, Loss::Accepted).ok()?;
-    match request.next(&known.with_named_revisions(listing)).ok()? {
-        Step::Read(Read::Compare(comparison)) => Some(comparison),
-        Step::Read(Read::Base(_) | Read::Cut(..)) | Step::Replay(_) => None,
-    }
-}
-
-/// How far the backups reach according to their names. A member compares its own data with this.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BackupCoverage {
-    /// The highest revision in the name of a readable object.
-    pub last: Revision,
-    /// When that object was written.
-    pub written: Timestamp,
-}
-
-/// Returns the coverage, or `None` if the store has no readable snapshot.
-pub fn coverage_by_name(listing: &Listing) -> Option<BackupCoverage> {
-    let readable = listing.snapshots().iter().filter(|it| it.readable());
-    readable
-        .max_by_key(|it| (it.key.name.last(), it.key.name.created()))
-        .map(|it| BackupCoverage {
-            last: it.key.name.last(),
-            written: it.key.name.created().time(),
-        })
+    // Garbage collection may have emptied an ancestor.
+    let has_snapshots = timelines.populated().any(|timeline| timeline.id == found);
+    if has_snapshots { found } else { start }
 }

@@ -35,7 +35,8 @@ impl Sample {
         comparison: &Comparison,
         source: S,
     ) -> Result<Self, CopyError<S::Error, Infallible>> {
-        let (mut reader, mut sample) = (database::open(source)?, Self::new(comparison));
+        let mut reader = database::open(source)?;
+        let mut sample = Self::new(comparison);
         (_, sample.compacted) = database::meta(&mut reader)?;
         database::history(&mut reader, |row, kv, _| {
             sample.push(&database::event(row, kv, None));
@@ -64,13 +65,17 @@ impl Sample {
             if theirs.is_empty() {
                 continue;
             }
-            let (has_theirs, has_own) = (includes(own, theirs), includes(theirs, own));
-            if (revision > self.compacted && !has_theirs)
-                || (revision > other.compacted && !has_own)
+
+            // A sample may lack an event of the other sample only where compaction can have removed that event.
+            let includes_theirs = includes(own, theirs);
+            let is_included = includes(theirs, own);
+            if (revision > self.compacted && !includes_theirs)
+                || (revision > other.compacted && !is_included)
             {
                 return Agreement::Other(revision);
             }
-            if has_theirs || has_own {
+
+            if includes_theirs || is_included {
                 agreement = Agreement::Same;
             }
         }

@@ -280,9 +280,9 @@ proptest! {
         let mut to = base;
         for delta in &chain.deltas {
             prop_assert_eq!(delta.after.get(), to);
-            prop_assert!(start(&delta.object).get() <= to + 1);
-            prop_assert!(delta.object.last().get() > to);
-            to = delta.object.last().get();
+            prop_assert!(delta.object.first_revision().get() <= to + 1);
+            prop_assert!(delta.object.last_revision().get() > to);
+            to = delta.object.last_revision().get();
         }
         prop_assert_eq!(to, reach);
     }

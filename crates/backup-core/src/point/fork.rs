@@ -1,9 +1,13 @@
 //! The decisions of a restore that starts a new timeline. Its source and its destination may be different stores.
+//!
+//! The restored cluster starts far above every stored revision, so its snapshots supersede all others in the destination.
+//! These rules keep it from superseding the backups of an unrelated cluster, and from sharing its revisions with a
+//! concurrent restore.
 
 use druid_etcd_format::Revision;
 use thiserror::Error;
 
-use crate::listing::{Chain, Listing, Object};
+use crate::listing::{Chain, Listing};
 use crate::names::Key;
 use crate::timeline::{REVISION_BUMP, Reason, Timeline, TimelineId};
 
@@ -23,8 +27,9 @@ pub enum ForkRefusal {
 
 /// Returns a revision far above both stores, because clients of the source may connect to the restored cluster.
 pub fn bumped_revision(source: &Listing, destination: &Listing, seen: Revision) -> Revision {
-    let above = |it: &Listing| it.timelines().bumped_revision(seen);
-    above(source).max(above(destination))
+    let above_source = source.timelines().bumped_revision(seen);
+    let above_destination = destination.timelines().bumped_revision(seen);
+    above_source.max(above_destination)
 }
 
 /// Fails if the destination of a clone has snapshots, except those of the same writer's interrupted attempts.
@@ -33,31 +38,37 @@ pub fn require_unused(
     destination: &Listing,
     writer: Option<&str>,
 ) -> Result<(), ForkRefusal> {
-    let is_attempt = |it: &Timeline| {
-        it.reason() == Some(Reason::Clone)
-            && it.writer() == writer
-            && it.last() == it.bumped_to()
-            && source.timelines().get(it.id).is_none()
-    };
     let timelines = destination.timelines();
-    let is_other = |it: &&Object| {
-        !timelines
-            .get(timelines.owner(&it.key))
-            .is_some_and(is_attempt)
-    };
-    match destination.all_snapshots().find(is_other) {
-        Some(other) => Err(ForkRefusal::InUse {
-            object: Box::new(other.key.clone()),
-        }),
-        None => Ok(()),
+
+    for snapshot in destination.all_snapshots() {
+        let timeline = timelines.get(timelines.owner(&snapshot.key));
+        if !timeline.is_some_and(|timeline| is_interrupted_clone(timeline, source, writer)) {
+            let object = Box::new(snapshot.key.clone());
+            return Err(ForkRefusal::InUse { object });
+        }
     }
+    Ok(())
 }
 
-/// Fails if the destination has come close to the bumped revision. Late deltas use up little of the bump, but a
-/// concurrent restore uses all of it.
+/// Returns whether a timeline holds only the first snapshot of a clone by `writer`, so that a retry supersedes no write.
+/// A timeline that the source has too is no such attempt: the destination may be the source itself.
+fn is_interrupted_clone(timeline: &Timeline, source: &Listing, writer: Option<&str>) -> bool {
+    let is_own_clone = timeline.reason() == Some(Reason::Clone) && timeline.writer() == writer;
+    let has_later_writes = timeline.last() != timeline.bumped_to();
+    let is_in_source = source.timelines().get(timeline.id).is_some();
+
+    is_own_clone && !has_later_writes && !is_in_source
+}
+
+/// Fails if the destination has come close to the bumped revision.
+///
+/// The revision is chosen before the replay, and the destination can grow during the replay. Late deltas use up little of
+/// the bump, but a concurrent restore uses all of it. Half of the bump separates the two cases.
 pub fn require_headroom(destination: &Listing, bumped: Revision) -> Result<(), ForkRefusal> {
-    let required = destination.timelines().bumped_revision(Revision::FIRST);
-    if required.get() - bumped.get() < REVISION_BUMP / 2 {
+    let required_now = destination.timelines().bumped_revision(Revision::FIRST);
+    let used_up = required_now.get() - bumped.get();
+
+    if used_up < REVISION_BUMP / 2 {
         Ok(())
     } else {
         Err(ForkRefusal::Overtaken)

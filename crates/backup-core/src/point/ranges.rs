@@ -22,10 +22,10 @@ pub struct Range {
 
 impl Range {
     fn extend(&mut self, object: &Object, known: &ReadSoFar) {
-        let last = known.last(object);
+        let last = known.last_revision(object);
         if last >= self.last {
             self.last = last;
-            self.until = self.until.max(object.key.name.created().time());
+            self.until = self.until.max(object.named_time());
         }
     }
 }
@@ -33,33 +33,47 @@ impl Range {
 /// Returns the restorable ranges of the selected timeline in ascending order. Unread objects are judged by their names.
 /// A full snapshot can also restore earlier revisions that etcd had not yet compacted; the ranges omit those.
 pub fn ranges(listing: &Listing, known: &ReadSoFar) -> Vec<Range> {
-    let first = |it: &Object| match it.key.name.kind() {
-        Kind::Full => it.key.name.last().max(known.compaction(it)),
-        Kind::Delta { start } => start,
+    // Deltas sort first, so that a full snapshot starts no new range at a revision that a delta reaches.
+    let mut snapshots: Vec<&Object> = known.usable(listing).collect();
+    snapshots.sort_by_key(|snapshot| (first_restorable(snapshot, known), snapshot.is_full()));
+
+    // The visited snapshot with the highest revision. A delta that starts below a full snapshot may extend beyond it.
+    let Some(mut furthest) = snapshots.first().copied() else {
+        return Vec::new();
     };
-    let mut objects: Vec<&Object> = known.usable(listing).collect();
-    objects.sort_by_key(|it| (first(it), it.key.name.kind() == Kind::Full));
+
     let mut ranges: Vec<Range> = Vec::new();
-    // A delta that starts below a full snapshot may extend beyond it.
-    let mut furthest: Option<&Object> = None;
-    for object in objects {
-        let (first, from) = (first(object), object.key.name.created().time());
-        if object.key.name.kind() == Kind::Full && ranges.last().is_none_or(|it| it.last < first) {
+    for snapshot in snapshots {
+        if known.last_revision(snapshot) >= known.last_revision(furthest) {
+            furthest = snapshot;
+        }
+
+        // Only a full snapshot can start a range.
+        let first = first_restorable(snapshot, known);
+        if snapshot.is_full() && ranges.last().is_none_or(|range| range.last < first) {
             ranges.push(Range {
                 first,
                 last: first,
-                from,
-                until: from,
+                from: snapshot.named_time(),
+                until: snapshot.named_time(),
             });
         }
-        furthest = furthest
-            .filter(|it| known.last(it) > known.last(object))
-            .or(Some(object));
-        if let Some((range, furthest)) = ranges.last_mut().zip(furthest)
+
+        if let Some(range) = ranges.last_mut()
             && first <= range.last.next()
         {
             range.extend(furthest, known);
         }
     }
     ranges
+}
+
+/// A full snapshot that contains more than its name indicates may be compacted beyond the revision in its name.
+fn first_restorable(snapshot: &Object, known: &ReadSoFar) -> Revision {
+    match snapshot.key.name.kind() {
+        Kind::Full => snapshot
+            .last_revision()
+            .max(known.compaction_revision(snapshot)),
+        Kind::Delta { start } => start,
+    }
 }

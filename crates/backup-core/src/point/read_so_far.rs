@@ -45,7 +45,7 @@ impl ReadSoFar {
     }
 
     /// Returns the last revision of an object, by name if it is unread.
-    pub(crate) fn last(&self, object: &Object) -> Revision {
+    pub(crate) fn last_revision(&self, object: &Object) -> Revision {
         self.holds
             .get(&object.key)
             .copied()
@@ -53,18 +53,38 @@ impl ReadSoFar {
     }
 
     /// Returns the lowest revision that a full snapshot is known to restore.
-    pub(crate) fn compaction(&self, base: &Object) -> Revision {
+    pub(crate) fn compaction_revision(&self, base: &Object) -> Revision {
         self.compacted
             .get(&base.key)
             .copied()
             .unwrap_or(base.key.name.last())
     }
 
+    /// Returns whether `witness` has the same events as `object`.
+    ///
+    /// # Errors
+    /// Returns the comparison if it has yet to be made.
+    pub(crate) fn agreement(
+        &self,
+        object: &Object,
+        witness: &Object,
+    ) -> Result<Agreement, Comparison> {
+        let comparison = Comparison::between(object, witness);
+
+        match self.compared.get(&comparison) {
+            Some(agreement) => Ok(*agreement),
+            None if self.trusts_names => Ok(Agreement::Unknown),
+            None => Err(comparison),
+        }
+    }
+
     /// Returns a copy in which unread full snapshots contain the revision in their names.
     pub(crate) fn with_named_revisions(&self, listing: &Listing) -> Self {
-        let holds = listing.bases().map(|it| (it.key.clone(), self.last(it)));
+        let revisions = listing
+            .bases()
+            .map(|base| (base.key.clone(), self.last_revision(base)));
         Self {
-            holds: holds.collect(),
+            holds: revisions.collect(),
             ..self.clone()
         }
     }

@@ -40,9 +40,13 @@ fn absolute(text: &str) -> Option<Timestamp> {
     if let Ok(time) = text.parse() {
         return Some(time);
     }
+
     // The parser would ignore a zone name in brackets, and read an eight-digit revision as a date.
-    let is_plain = text.contains('-') && !text.contains('[');
-    let civil = text.parse::<DateTime>().ok().filter(|_| is_plain)?;
+    if text.contains('[') || !text.contains('-') {
+        return None;
+    }
+
+    let civil = text.parse::<DateTime>().ok()?;
     Offset::UTC.to_timestamp(civil).ok()
 }
 

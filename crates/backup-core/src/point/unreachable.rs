@@ -60,6 +60,7 @@ pub struct Nearest {
     pub later: Option<Landmark>,
 }
 
+/// A restorable revision that a refusal suggests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Landmark {
     pub revision: Revision,
@@ -71,37 +72,92 @@ pub struct Landmark {
 
 impl Nearest {
     /// Returns the nearest revisions below `pivot` and from `pivot` on, in the selected timeline and in the timelines
-    /// that a restore from `origin` reaches. Without a pivot, returns the latest revision.
+    /// that a restore from `start_timeline` reaches. Without a pivot, returns the latest revision.
     pub(crate) fn around(
         listing: &Listing,
-        origin: TimelineId,
+        start_timeline: TimelineId,
         known: &ReadSoFar,
         pivot: Option<Revision>,
     ) -> Self {
-        let (timelines, selected) = (listing.timelines(), listing.timeline().id);
-        let landmark = |id, revision, time| Landmark {
+        let landmarks = Landmarks {
+            listing,
+            start_timeline,
+            known,
+        };
+        let range_ends = landmarks.range_ends();
+
+        let Some(pivot) = pivot else {
+            return Self {
+                earlier: range_ends.into_iter().max(),
+                later: None,
+            };
+        };
+
+        let earlier = range_ends
+            .iter()
+            .copied()
+            .filter(|landmark| landmark.revision < pivot)
+            .max();
+        let later = range_ends
+            .into_iter()
+            .chain(landmarks.compaction_revisions())
+            .filter(|landmark| landmark.revision >= pivot)
+            .min_by_key(|landmark| landmark.revision);
+        Self { earlier, later }
+    }
+}
+
+/// Finds the candidates for [`Nearest`].
+struct Landmarks<'a> {
+    listing: &'a Listing,
+    start_timeline: TimelineId,
+    known: &'a ReadSoFar,
+}
+
+impl Landmarks<'_> {
+    /// Returns both ends of each restorable range. An end on another timeline counts only if its revision alone selects
+    /// that timeline.
+    fn range_ends(&self) -> Vec<Landmark> {
+        let selected = self.listing.timeline().id;
+
+        let mut ends = Vec::new();
+        for timeline in self.listing.timelines().populated() {
+            for range in ranges(&self.listing.on(timeline.id), self.known) {
+                ends.push(self.landmark(timeline.id, range.first, Some(range.from)));
+                ends.push(self.landmark(timeline.id, range.last, Some(range.until)));
+            }
+        }
+
+        ends.retain(|end| end.timeline.is_none() || end.timeline == Some(selected));
+        ends
+    }
+
+    /// Returns how far each full snapshot that was read can be rewound.
+    fn compaction_revisions(&self) -> impl Iterator<Item = Landmark> {
+        let selected = self.listing.timeline().id;
+
+        self.known
+            .usable(self.listing)
+            .filter_map(|snapshot| self.known.compacted.get(&snapshot.key))
+            .map(move |revision| self.landmark(selected, *revision, None))
+    }
+
+    fn landmark(
+        &self,
+        timeline: TimelineId,
+        revision: Revision,
+        time: Option<Timestamp>,
+    ) -> Landmark {
+        let default = self
+            .listing
+            .timelines()
+            .at_revision(self.start_timeline, revision);
+
+        Landmark {
             revision,
             time,
-            timeline: (timelines.at_revision(origin, revision) != id).then_some(id),
-        };
-        let mut all = Vec::new();
-        for id in timelines.populated().map(|it| it.id) {
-            let ranges = ranges(&listing.on(id), known).into_iter();
-            let ends = ranges.flat_map(|it| [(it.first, it.from), (it.last, it.until)]);
-            let ends = ends.map(|(revision, time)| landmark(id, revision, Some(time)));
-            all.extend(ends.filter(|it| id == selected || it.timeline.is_none()));
+            timeline: (timeline != default).then_some(timeline),
         }
-        let is_earlier = |it: &Landmark| pivot.is_none_or(|pivot| it.revision < pivot);
-        let earlier = all.iter().copied().filter(is_earlier).max();
-        let marks = known
-            .usable(listing)
-            .filter_map(|it| known.compacted.get(&it.key));
-        all.extend(marks.map(|it| landmark(selected, *it, None)));
-        let later = all
-            .into_iter()
-            .filter(|it| !is_earlier(it))
-            .min_by_key(|it| it.revision);
-        Self { earlier, later }
     }
 }
 

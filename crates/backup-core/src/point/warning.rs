@@ -1,14 +1,15 @@
 //! Judges whether the backups prove that a revision was current at a time.
+//!
+//! A warning neither refuses a restore nor changes its revision. Only the first warning that applies is reported.
 
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
 use thiserror::Error;
 
 use super::read_so_far::ReadSoFar;
-use crate::agreement::{first, last};
 use crate::clock_skew::NAME_PRECISION;
 use crate::listing::{LEADER_CHANGE_TOLERANCE, Listing, Object};
-use crate::names::{Key, Kind};
+use crate::names::Key;
 
 /// Why a restore to a time may have returned the data of another time.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -45,78 +46,152 @@ impl TimeWarning {
         listing: &Listing,
         known: &ReadSoFar,
         target: Timestamp,
-        found: Revision,
+        restored: Revision,
     ) -> Option<Self> {
-        let all = || listing.snapshots().iter();
         let delta_with = |revision| {
             known
                 .usable(listing)
-                .filter(|it| is_delta(it))
-                .find(|it| (first(it)..=last(it)).contains(&revision))
+                .find(|snapshot| snapshot.is_delta_with(revision))
         };
-        let before = delta_with(found).or_else(|| listing.bases().find(|it| last(it) <= found))?;
-        let after = delta_with(found.next());
+        let before = match delta_with(restored) {
+            Some(delta) => delta,
+            None => listing
+                .bases()
+                .find(|base| base.last_revision() <= restored)?,
+        };
+        let boundary = Boundary {
+            listing,
+            target,
+            restored,
+            before,
+            after: delta_with(restored.next()),
+        };
 
-        let precedes =
-            |it: &Object, time: Timestamp| time.duration_since(listing.date(it)) > NAME_PRECISION;
-        // A snapshot compaction gives an old revision a new date, so a full snapshot cannot contradict a delta.
-        let mut earlier =
-            all().filter(|it| last(it) < first(before) && (is_delta(it) || !is_delta(before)));
-        let steps_back = earlier.any(|it| precedes(before, listing.date(it)));
-        let mut later = all()
-            .filter(|it| is_delta(it))
-            .filter(|it| first(it) > found.next());
-        let suspect = (after.into_iter().chain([before]))
-            .find(|it| listing.skewed_upload_time(&it.key.name).is_some())
-            .or((steps_back || has_later_twin(listing, before, target)).then_some(before))
-            .or_else(|| later.find(|it| precedes(it, target)));
-        if let Some(suspect) = suspect {
-            let object = Box::new(suspect.key.clone());
+        if let Some(misdated) = boundary.misdated_snapshot() {
+            let object = Box::new(misdated.key.clone());
             return Some(Self::Clock { object });
         }
 
-        let oldest = listing
-            .bases()
-            .filter(|it| last(it) == last(before))
-            .map(|it| listing.date(it))
-            .min();
-        if !is_delta(before) && oldest.map(Timestamp::as_second) == Some(target.as_second()) {
+        if boundary.is_full_snapshot_of_same_second() {
             return Some(Self::SameSecond);
         }
-        if let Some(after) = after {
+
+        // The timestamp of the next revision proves that it was written after the target, unless it was received late.
+        if let Some(after) = boundary.after {
             let at = known.cuts.get(&after.key)?.caught_up_at?;
             return Some(Self::Outage {
-                next: found.next(),
+                next: restored.next(),
                 at,
             });
         }
-        if all().any(|it| last(it) > found) {
-            return Some(Self::NoTimestamps { last: found });
+
+        if boundary
+            .snapshots()
+            .any(|snapshot| snapshot.last_revision() > restored)
+        {
+            return Some(Self::NoTimestamps { last: restored });
         }
-        // A later full snapshot of the same revision proves no idle period either: a compaction may have written it.
-        let end = all()
-            .filter(|it| last(it) == last(before))
-            .map(|it| listing.date(it))
-            .min()?;
+
+        // A later full snapshot of the same revision proves no idle period: a snapshot compaction may have written it.
+        let end = boundary.earliest_date_among(boundary.snapshots())?;
         (end < target).then_some(Self::Lag { end, target })
     }
 }
 
-fn is_delta(object: &Object) -> bool {
-    object.key.name.kind() != Kind::Full
+/// The snapshots on both sides of the point at which a restore to a time has ended.
+struct Boundary<'a> {
+    listing: &'a Listing,
+    target: Timestamp,
+    restored: Revision,
+    /// The delta with the last restored revision, or else the nearest full snapshot at or below that revision.
+    before: &'a Object,
+    /// The delta with the first omitted revision.
+    after: Option<&'a Object>,
 }
 
-/// Returns whether another writer stored the end of a delta much later, and after the target. One of the two clocks was then
-/// wrong. At the start of a history, no earlier snapshot shows which.
-fn has_later_twin(listing: &Listing, snapshot: &Object, target: Timestamp) -> bool {
-    let is_later_twin = |twin: &Object| {
-        let date = listing.date(twin);
-        is_delta(twin)
-            && last(twin) == last(snapshot)
-            && date > target
-            && date.duration_since(listing.date(snapshot)) > LEADER_CHANGE_TOLERANCE
-    };
-    is_delta(snapshot) && listing.snapshots().iter().any(is_later_twin)
+impl<'a> Boundary<'a> {
+    /// Returns a snapshot whose date contradicts the store's clock or the order of the revisions.
+    fn misdated_snapshot(&self) -> Option<&'a Object> {
+        if let Some(after) = self.after
+            && self.contradicts_store_clock(after)
+        {
+            return Some(after);
+        }
+
+        if self.contradicts_store_clock(self.before)
+            || self.date_steps_back()
+            || self.has_later_duplicate()
+        {
+            return Some(self.before);
+        }
+
+        // The restore has omitted these deltas, so none of them should be dated before the target.
+        self.snapshots()
+            .filter(|snapshot| {
+                snapshot.is_delta() && snapshot.first_revision() > self.restored.next()
+            })
+            .find(|delta| self.clearly_precedes(delta, self.target))
+    }
+
+    fn contradicts_store_clock(&self, snapshot: &Object) -> bool {
+        self.listing
+            .skewed_upload_time(&snapshot.key.name)
+            .is_some()
+    }
+
+    /// Returns whether a snapshot of lower revisions has a later date than `before`. A snapshot compaction gives an old
+    /// revision a new date, so a full snapshot cannot contradict a delta.
+    fn date_steps_back(&self) -> bool {
+        self.snapshots()
+            .filter(|snapshot| snapshot.last_revision() < self.before.first_revision())
+            .filter(|lower| lower.is_delta() || self.before.is_full())
+            .any(|lower| self.clearly_precedes(self.before, self.listing.date(lower)))
+    }
+
+    /// Returns whether another writer stored the end of the delta `before` much later, and after the target. One of the two
+    /// clocks was then wrong. At the start of a history, no earlier snapshot shows which.
+    fn has_later_duplicate(&self) -> bool {
+        if self.before.is_full() {
+            return false;
+        }
+
+        let own_date = self.listing.date(self.before);
+        self.snapshots()
+            .filter(|snapshot| {
+                snapshot.is_delta() && snapshot.last_revision() == self.before.last_revision()
+            })
+            .map(|duplicate| self.listing.date(duplicate))
+            .any(|date| {
+                date > self.target && date.duration_since(own_date) > LEADER_CHANGE_TOLERANCE
+            })
+    }
+
+    /// Names are truncated to seconds, so a full snapshot of the target's second may have been taken after the target.
+    fn is_full_snapshot_of_same_second(&self) -> bool {
+        self.before.is_full()
+            && self
+                .earliest_date_among(self.listing.bases())
+                .is_some_and(|date| date.as_second() == self.target.as_second())
+    }
+
+    /// Returns the earliest date of those `snapshots` that end at the same revision as `before`.
+    fn earliest_date_among(
+        &self,
+        snapshots: impl Iterator<Item = &'a Object>,
+    ) -> Option<Timestamp> {
+        snapshots
+            .filter(|snapshot| snapshot.last_revision() == self.before.last_revision())
+            .map(|snapshot| self.listing.date(snapshot))
+            .min()
+    }
+
+    fn clearly_precedes(&self, snapshot: &Object, time: Timestamp) -> bool {
+        time.duration_since(self.listing.date(snapshot)) > NAME_PRECISION
+    }
+
+    fn snapshots(&self) -> impl Iterator<Item = &'a Object> {
+        self.listing.snapshots().iter()
+    }
 }
 
 #[cfg(test)]

@@ -1,97 +1,113 @@
 //! The chain to the latest revision of a timeline.
+//!
+//! The latest revision is the highest one in the name of any snapshot, even a corrupt one. A chain that ends below it
+//! loses data.
 
 use druid_etcd_format::Revision;
 
-use super::{BaseChoice, ReadSoFar, Refusal, Request, Route, Stop, holds};
-use crate::listing::{self, Chain, Listing, Object};
-use crate::names::Kind;
+use super::{BaseChoice, NoRoute, Refusal, Route, RoutePlanner};
+use crate::listing::{self, Chain, Object};
 
-/// Returns the longest chain on `base`, with the data that it loses.
-pub(super) fn route(
-    request: &Request,
-    intact: &Listing,
-    base: &Object,
-    known: &ReadSoFar,
-) -> Result<Route, Stop> {
-    let (chain, broken) = longest_chain(intact, base, holds(base, known)?)?;
-    let goal = lossless_revision(&request.listing, base, &request.choice);
-    let lost =
-        (chain.to < goal).then(|| explain_loss(&request.listing, known, &chain, goal, broken));
-    Ok(Route {
-        chain,
-        lost: lost.map(Box::new),
-    })
+/// The longest chain on one base.
+pub(super) struct LongestChain {
+    pub(super) chain: Chain,
+    /// Why the chain does not reach the deltas beyond its end, if there are any.
+    blocker: Option<listing::Refusal>,
 }
 
-/// Returns the longest chain on a base and the reason, if any, why it cannot be extended.
-pub(super) fn longest_chain(
-    intact: &Listing,
-    base: &Object,
-    holds: Revision,
-) -> Result<(Chain, Option<listing::Refusal>), Refusal> {
-    match intact.chain(base, holds) {
-        Ok(chain) => Ok((chain, None)),
-        Err(refusal) => match &refusal {
+impl RoutePlanner<'_> {
+    /// Returns the longest chain on the newest base, with the data that it loses.
+    pub(super) fn route_to_latest(&self) -> Result<Route, NoRoute> {
+        let LongestChain { chain, blocker } = self.longest_chain(self.newest_base)?;
+
+        let goal = self.lossless_revision();
+        if chain.to >= goal {
+            return Ok(Route::lossless(chain));
+        }
+
+        let loss = self.explain_loss(&chain, goal, blocker);
+        Ok(Route::lossy(chain, loss))
+    }
+
+    pub(super) fn longest_chain(&self, base: &Object) -> Result<LongestChain, NoRoute> {
+        let base_revision = self.require_verified(base)?;
+        let refusal = match self.intact.chain(base, base_revision) {
+            Ok(chain) => {
+                return Ok(LongestChain {
+                    chain,
+                    blocker: None,
+                });
+            }
+            Err(refusal) => refusal,
+        };
+
+        match &refusal {
             listing::Refusal::Delta { reach, .. } | listing::Refusal::Hole { reach, .. } => {
-                Ok((reach.as_ref().clone(), Some(refusal)))
+                Ok(LongestChain {
+                    chain: reach.as_ref().clone(),
+                    blocker: Some(refusal),
+                })
             }
             listing::Refusal::Empty { .. }
             | listing::Refusal::NoFull { .. }
             | listing::Refusal::Base { .. }
-            | listing::Refusal::BaseHoldsLess { .. } => Err(Refusal::Nothing(refusal)),
-        },
+            | listing::Refusal::BaseHoldsLess { .. } => Err(Refusal::Nothing(refusal).into()),
+        }
     }
-}
 
-/// Returns the revision that a lossless restore must reach, counting corrupt objects too. With an explicit base, other
-/// full snapshots do not count, because they may belong to another history.
-fn lossless_revision(listing: &Listing, base: &Object, choice: &BaseChoice) -> Revision {
-    let counts = |it: &&Object| match choice {
-        BaseChoice::Newest => true,
-        BaseChoice::At(_) => it.key.name.kind() != Kind::Full || it.key == base.key,
-    };
-    let all = listing.snapshots().iter().filter(counts);
-    let last = all.map(|it| it.key.name.last()).max();
-    last.unwrap_or(Revision::FIRST)
-}
-
-/// Explains why a chain ends before the goal: a corrupt object or a gap follows it.
-fn explain_loss(
-    listing: &Listing,
-    known: &ReadSoFar,
-    chain: &Chain,
-    goal: Revision,
-    broken: Option<listing::Refusal>,
-) -> Refusal {
-    let mut past = listing
-        .snapshots()
-        .iter()
-        .filter(|it| it.key.name.last() > chain.to);
-    if let Some((culprit, why)) = past.find_map(|it| Some((it, known.damage(it)?))) {
-        return Refusal::Damaged {
-            object: Box::new(culprit.key.clone()),
-            why,
-            reached: chain.to,
-            goal,
-        };
+    /// Returns the revision that a lossless restore must reach, counting corrupt objects too. With an explicit base, other
+    /// full snapshots do not count, because they may belong to another history.
+    fn lossless_revision(&self) -> Revision {
+        let snapshots = self.request.listing.snapshots().iter();
+        snapshots
+            .filter(|snapshot| match self.request.base_choice {
+                BaseChoice::Newest => true,
+                BaseChoice::At(_) => snapshot.is_delta() || snapshot.key == self.newest_base.key,
+            })
+            .map(Object::last_revision)
+            .max()
+            .unwrap_or(Revision::FIRST)
     }
-    match broken {
-        Some(listing::Refusal::Hole {
-            missing_from,
-            start,
-            next,
-            ..
-        }) => Refusal::Hole {
-            missing_from,
-            missing_to: Revision::new(start.get() - 1).unwrap_or(missing_from),
-            next,
-        },
-        Some(other) => Refusal::Nothing(other),
-        None => Refusal::Damaged {
-            object: Box::new(chain.base.key.clone()),
-            why: "the snapshots after it are missing".to_owned(),
-            reached: chain.to,
-            goal,
-        },
+
+    /// Explains why a chain ends before the goal: a corrupt object or a gap follows it. Corruption is checked first,
+    /// because the chain was built without the corrupt objects, so they look like gaps.
+    fn explain_loss(
+        &self,
+        chain: &Chain,
+        goal: Revision,
+        blocker: Option<listing::Refusal>,
+    ) -> Refusal {
+        for snapshot in self.request.listing.snapshots() {
+            if snapshot.last_revision() > chain.to
+                && let Some(why) = self.known.damage(snapshot)
+            {
+                return Refusal::Damaged {
+                    object: Box::new(snapshot.key.clone()),
+                    why,
+                    reached: chain.to,
+                    goal,
+                };
+            }
+        }
+
+        match blocker {
+            Some(listing::Refusal::Hole {
+                missing_from,
+                start,
+                next,
+                ..
+            }) => Refusal::Hole {
+                missing_from,
+                missing_to: Revision::new(start.get() - 1).unwrap_or(missing_from),
+                next,
+            },
+            Some(other) => Refusal::Nothing(other),
+            None => Refusal::Damaged {
+                object: Box::new(chain.base.key.clone()),
+                why: "the snapshots after it are missing".to_owned(),
+                reached: chain.to,
+                goal,
+            },
+        }
     }
 }

@@ -40,20 +40,20 @@ fn next(
     known: &ReadSoFar,
     choice: &BaseChoice,
     loss: Loss,
-) -> Result<Step, Refusal> {
-    Request::new(listing, choice, Target::Latest, loss, Timestamp::MAX)?.next(known)
+) -> Result<RestoreStep, Refusal> {
+    RestoreRequest::new(listing, choice, Target::Latest, loss, Timestamp::MAX)?.next(known)
 }
 
 fn ask(names: &[&str], damaged: &[&str], loss: Loss) -> Result<(String, i64, bool), String> {
     let listing = listing(names);
     let known = known(&listing, damaged);
     match next(&listing, &known, &BaseChoice::Newest, loss) {
-        Ok(Step::Replay(Route { chain, lost })) => Ok((
+        Ok(RestoreStep::Replay(Route { chain, lost })) => Ok((
             chain.base.key.name.to_string(),
             chain.to.get(),
             lost.is_some(),
         )),
-        Ok(Step::Read(read)) => Err(format!("{read:?}")),
+        Ok(RestoreStep::Read(read)) => Err(format!("{read:?}")),
         Err(refusal) => Err(refusal.to_string()),
     }
 }
@@ -67,7 +67,7 @@ fn the_newest_base_is_read_before_anything_is_replayed() {
         &BaseChoice::Newest,
         Loss::Refused,
     );
-    assert!(matches!(step, Ok(Step::Read(Read::Base(base))) if base.key == key(NEXT)));
+    assert!(matches!(step, Ok(RestoreStep::Read(Read::Base(base))) if base.key == key(NEXT)));
     let intact = ask(&[FULL, A, B, NEXT, C], &[], Loss::Refused);
     assert_eq!(intact, Ok((NEXT.to_owned(), 130, false)));
 }
@@ -151,7 +151,9 @@ fn two_histories_require_an_explicit_base() {
             Loss::Refused,
         )
     };
-    assert!(matches!(chosen(FULL), Ok(Step::Replay(Route { chain, .. })) if chain.to.get() == 110));
+    assert!(
+        matches!(chosen(FULL), Ok(RestoreStep::Replay(Route { chain, .. })) if chain.to.get() == 110)
+    );
     assert!(matches!(chosen("Full-x"), Err(Refusal::NoSuchBase { .. })));
 }
 
@@ -161,7 +163,7 @@ fn base_newer_than_its_name_restores_to_latest_revision() {
     let mut known = known(&listing, &[]);
     known.holds.insert(key(FULL), Revision::new(115).unwrap());
     let step = next(&listing, &known, &BaseChoice::Newest, Loss::Refused);
-    let Ok(Step::Replay(Route { chain, lost: None })) = step else {
+    let Ok(RestoreStep::Replay(Route { chain, lost: None })) = step else {
         panic!("{step:?}");
     };
     assert_eq!((chain.to.get(), chain.deltas.len()), (120, 1));
@@ -214,7 +216,7 @@ fn ordinary_chain_needs_no_comparison() {
 #[test]
 fn time_search_skips_deltas_long_before_the_target() {
     let time = Timestamp::from_second(45).unwrap();
-    let request = Request::new(
+    let request = RestoreRequest::new(
         &listing(&[FULL, A, B, C]),
         &BaseChoice::Newest,
         Target::Time(time),
@@ -223,7 +225,7 @@ fn time_search_skips_deltas_long_before_the_target() {
     );
     let step = request.unwrap().next(&ReadSoFar::default());
     assert!(
-        matches!(&step, Ok(Step::Read(Read::Cut(delta, _))) if delta.key == key(B)),
+        matches!(&step, Ok(RestoreStep::Read(Read::Cut(delta, _))) if delta.key == key(B)),
         "{step:?}"
     );
 }

@@ -38,7 +38,7 @@ pub(crate) fn compare_overlaps(
     let mut all = listing
         .overlaps()
         .into_iter()
-        .map(|(one, other)| Comparison::of(one, other));
+        .map(|(one, other)| Comparison::between(one, other));
     compare(runtime, location, known, spool, |known| {
         all.find(|it| !known.compared.contains_key(it))
     })

@@ -15,7 +15,7 @@ use druid_backup_core::origin::Origin;
 use druid_backup_core::point::{Point, TimeWarning};
 use druid_backup_core::raft_index::{StartInputs, highest_start, recorded_start};
 use druid_backup_core::replay::{Plan, Report};
-use druid_backup_core::restorable::{ReadSoFar, Refusal, Request, Route, Step};
+use druid_backup_core::restorable::{ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route};
 use druid_common::clock;
 use druid_etcd_format::bolt::{DrainError, Sink};
 use druid_etcd_format::snapshot_file::{Database, SnapshotSummary};
@@ -143,7 +143,7 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
     output: &Output<'_, K, T>,
     progress: &dyn Observer,
 ) -> Result<(Replayed, T), RestoreError> {
-    let request = Request::new(
+    let request = RestoreRequest::new(
         source.listing,
         &source.begin,
         source.target,
@@ -160,11 +160,11 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
         // The volume may not have room for an abandoned attempt beside the next download.
         let sink = (output.open)().map_err(RestoreError::output)?;
         let done = match request.next(evidence.known)? {
-            Step::Read(read) => evidence
+            RestoreStep::Read(read) => evidence
                 .read(read, progress)
                 .map(|()| None)
                 .map_err(Failure::from),
-            Step::Replay(route) => {
+            RestoreStep::Replay(route) => {
                 follow(source, route, &mut evidence, plan, sink, output, progress).map(Some)
             }
         };

@@ -1,0 +1,101 @@
+//! Checks that the overlapping snapshots along a chain have the same events.
+//!
+//! During a leader change, the former and the new leader both back up some revisions. Their deltas overlap, and agree.
+//!
+//! Two clusters can also write to one timeline before either notices. They use the same revision numbers for different
+//! writes, so a chain that is built from names could mix them into a state that neither cluster ever had. Only the base
+//! and the revisions before the first difference are then safe to restore.
+
+use druid_etcd_format::Revision;
+
+use super::{ReadSoFar, Refusal};
+use crate::agreement::{Agreement, Comparison};
+use crate::listing::{Chain, Listing, Object};
+
+/// Two snapshots that differ within a chain.
+pub(super) struct Dispute {
+    pub(super) last_undisputed: Revision,
+    pub(super) refusal: Refusal,
+}
+
+/// A delta, and another snapshot that has some of the same revisions.
+struct Overlap<'a> {
+    delta: &'a Object,
+    witness: &'a Object,
+}
+
+impl Overlap<'_> {
+    /// Returns the first revision that a difference could remove from the chain. The base is a state of one cluster, so
+    /// its own revisions are never affected.
+    fn first_affected_revision(&self, chain: &Chain) -> Revision {
+        let first_shared = self
+            .delta
+            .first_revision()
+            .max(self.witness.first_revision());
+        first_shared.max(chain.from.next())
+    }
+}
+
+/// Returns the earliest dispute within the chain. An inconclusive comparison is no dispute.
+///
+/// # Errors
+/// Returns a missing comparison.
+pub(super) fn find_dispute(
+    intact: &Listing,
+    chain: &Chain,
+    known: &ReadSoFar,
+) -> Result<Option<Dispute>, Comparison> {
+    let mut last_undisputed = chain.to;
+    let mut dispute = None;
+
+    for overlap in overlaps_along(intact, chain) {
+        if overlap.first_affected_revision(chain) > last_undisputed {
+            break;
+        }
+
+        if let Agreement::Other(revision) = known.agreement(overlap.delta, overlap.witness)?
+            && revision <= last_undisputed
+        {
+            let last_equal = Revision::new(revision.get() - 1).unwrap_or(chain.from);
+            last_undisputed = last_equal.max(chain.from);
+
+            let refusal = Refusal::Disputed {
+                one: Box::new(overlap.delta.key.clone()),
+                other: Box::new(overlap.witness.key.clone()),
+                revision,
+                reached: last_undisputed,
+            };
+            dispute = Some(Dispute {
+                last_undisputed,
+                refusal,
+            });
+        }
+    }
+    Ok(dispute)
+}
+
+/// Returns the overlaps from the base of the chain on, ordered by the first revision that they affect.
+fn overlaps_along<'a>(intact: &'a Listing, chain: &'a Chain) -> Vec<Overlap<'a>> {
+    let mut overlaps: Vec<Overlap<'a>> = intact
+        .overlaps()
+        .into_iter()
+        .map(|(delta, witness)| Overlap { delta, witness })
+        .collect();
+
+    if let Some(first) = chain.deltas.first()
+        && first.object.first_revision() <= chain.from
+    {
+        // The first delta starts inside the base, so the two can be compared directly.
+        overlaps.retain(|overlap| overlap.delta.last_revision() > chain.from);
+        overlaps.push(Overlap {
+            delta: &first.object,
+            witness: &chain.base,
+        });
+    } else {
+        // A delta that starts right after the base may continue any delta that ends there, so those must agree too.
+        overlaps.retain(|overlap| overlap.delta.last_revision() >= chain.from);
+    }
+
+    overlaps.sort_by_key(|overlap| overlap.first_affected_revision(chain));
+    overlaps
+}
