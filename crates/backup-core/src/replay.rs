@@ -1,110 +1,52 @@
 //! Builds the database of a new cluster from a full snapshot and its deltas.
 //!
-//! Each event corresponds to exactly one row of bucket `key`, so nothing has to be executed: the base's rows are copied
-//! and the events appended in one streaming pass. The old cluster's members, version, alarms and raft position are
-//! dropped. Users, roles, leases and compaction markers are kept.
+//! # Invariant
 //!
-//! A replay can end at a chosen revision. If the base is newer than that, its later rows are omitted, and the leases
-//! that were revoked since then need new records too.
+//! The new database has the keys and values that etcd had at the last restored revision, each with its original revisions
+//! and version. No event is missing, and none is applied twice.
+//!
+//! The invariant holds because each event corresponds to exactly one row of bucket `key`, so nothing has to be executed.
+//! The rows of the full snapshot (the *base*) are copied and the events appended in one streaming pass. An event is
+//! appended only if it continues the current revision or starts the next one. An event that the database had before the
+//! current delta is skipped, and any other event fails the replay. [`Replay::finish`] fails unless the target was reached.
+//!
+//! The replay does not compare a skipped event with the existing row. [`crate::restorable`] has checked that overlapping
+//! snapshots agree.
+//!
+//! # What is omitted or replaced
+//!
+//! | Data | In the new database |
+//! |---|---|
+//! | Revisions after the target | Omitted, even if the base contains them. The base is then *rewound*. |
+//! | Earlier versions of keys, and deleted keys | Kept, unless [`Plan::retained`] omits them. See `selection`. |
+//! | Members and raft position | Replaced by those of the [`Plan`]. See `buckets`. |
+//! | Removed members, cluster version, storage version and alarms | Dropped. |
+//! | Users and roles | Those of the base, because deltas do not record them. [`Plan::omits_users`] drops them. |
+//! | Leases | Those of the base, and those that the restored keys need. See `leases`. |
+//! | Compaction markers | Kept. [`Retained::LiveKeys`] raises them to the last revision. |
+//! | The origin of an earlier restore | Kept, unless [`Plan::origin`] replaces it. |
+//! | Unknown buckets | Copied. |
 
+mod buckets;
 mod leases;
+mod plan;
 mod selection;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::num::{NonZeroU32, NonZeroU64};
-
 use druid_etcd_format::Revision;
-use druid_etcd_format::bolt::{ReadAt, Reader, Row, Sink};
-use druid_etcd_format::mvcc::{Alarm, AlarmKind, KeyValue, RowKey, bucket, meta};
-use druid_upgrade::etcd::version::{MINORS, Minor};
+use druid_etcd_format::bolt::{ReadAt, Reader, Sink};
+use druid_etcd_format::mvcc::{Alarm, KeyValue, RowKey, bucket};
+use druid_upgrade::etcd::version::Minor;
 use jiff::Timestamp;
 use thiserror::Error;
 
 use self::leases::Leases;
 use super::database::{self, CopyError, Rows};
 use super::delta::{Change, Event};
-use super::origin::{self, Origin};
+pub use plan::{Bump, Plan};
 pub use selection::{LiveRowScan, Retained, RowSelection, SelectingSink};
 
-/// Settings of the restored cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
-    /// The rows of bucket `members`: ids in hexadecimal without leading zeros, and JSON.
-    pub members: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// The index in the new WAL up to which the database is applied.
-    pub consistent_index: u64,
-    /// If set, the caller replaces `consistent_index` with a [start index](super::raft_index) once it has read the base.
-    /// The value is the highest start index that is known from outside the source store, or 0.
-    pub raise_index_above: Option<u64>,
-    /// TTL in seconds for leases whose TTL the deltas do not record.
-    pub unknown_ttl: NonZeroU32,
-    pub bump: Option<Bump>,
-    /// The caller applies this with a [`SelectingSink`].
-    pub retained: Retained,
-    /// Replaces the origin of the base.
-    pub origin: Option<Origin>,
-    /// Disables authentication, and omits the users and roles.
-    pub omits_users: bool,
-}
-
-/// Increases the revision and marks all earlier revisions as compacted, so that no client resumes from a lost revision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bump {
-    By(NonZeroU64),
-    To(Revision),
-}
-
-impl Bump {
-    /// Returns the bumped revision, or `None` if it overflows or is not higher.
-    pub fn applied_to(self, revision: Revision) -> Option<Revision> {
-        match self {
-            Self::By(by) => Revision::new(revision.get().checked_add_unsigned(by.get())?),
-            Self::To(to) => (to > revision).then_some(to),
-        }
-    }
-}
-
-impl fmt::Display for Bump {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::By(amount) => write!(f, "by {amount}"),
-            Self::To(revision) => write!(f, "to {revision}"),
-        }
-    }
-}
-
-impl Plan {
-    /// Returns a plan without members, for a database that is stored as a snapshot. A later restore adds members.
-    pub fn nobody() -> Self {
-        Self {
-            members: BTreeMap::new(),
-            consistent_index: 1,
-            raise_index_above: None,
-            unknown_ttl: Self::UNKNOWN_TTL,
-            bump: None,
-            retained: Retained::Everything,
-            origin: None,
-            omits_users: false,
-        }
-    }
-
-    /// Omits the key history, and optionally bumps the revision.
-    #[must_use]
-    pub fn compacted(self, bump: Option<Bump>) -> Self {
-        Self {
-            bump,
-            retained: Retained::LiveKeys,
-            ..self
-        }
-    }
-
-    /// The TTL in seconds (one hour) for leases whose TTL is unknown.
-    pub const UNKNOWN_TTL: NonZeroU32 = NonZeroU32::MIN.saturating_add(3599);
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Report {
+pub struct ReplayReport {
     /// The revision of the base.
     pub base: Revision,
     /// The revision of the new database.
@@ -141,76 +83,66 @@ pub enum ReplayError<W> {
     Missed { reached: Revision, target: Revision },
 }
 
+/// When the revisions on both sides of the target were backed up. A time is known only if a replayed delta contains it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BoundaryTimes {
+    pub last_restored: Option<Timestamp>,
+    pub first_omitted: Option<Timestamp>,
+}
+
 /// A replay in progress. Nothing else may write to the sink between [`Self::begin`] and [`Self::finish`].
 #[derive(Debug)]
 pub struct Replay {
     plan: Plan,
-    /// The last revision to restore.
-    until: Option<Revision>,
-    /// The timestamps of that revision and of the next.
-    times: [Option<Timestamp>; 2],
+    /// The last revision to restore. Without a target, every event is restored.
+    target: Option<Revision>,
+    boundary_times: BoundaryTimes,
     /// The base's rows of bucket `meta`.
-    meta: Rows,
+    base_meta: Rows,
     leases: Leases,
     /// Events of the current delta up to this revision are skipped.
     skip_through: Revision,
-    /// Number of changes in the current revision, which is the next sub-revision.
-    changes: u32,
-    report: Report,
-    record: Vec<u8>,
+    /// etcd numbers the changes within a revision from 0. Deltas record only their order.
+    next_sub_revision: u32,
+    report: ReplayReport,
+    /// The value of the next row. The buffer is reused for all events.
+    row_value: Vec<u8>,
 }
 
 impl Replay {
-    /// Copies `base`, a database without the snapshot checksum, and omits all rows and events after revision `until`.
+    /// Copies `base`, a database without the snapshot checksum, and omits all rows and events after revision `target`.
     /// Each bucket is read only once, so the caller may free the pages that were read.
     pub fn begin<S: ReadAt, K: Sink>(
         base: S,
         plan: Plan,
-        until: Option<Revision>,
+        target: Option<Revision>,
         sink: &mut K,
     ) -> Result<Self, CopyError<S::Error, K::Error>> {
         let mut base = database::open(base)?;
-        let mut leases = Leases::of(&mut base)?;
-        let alarms = alarms(&mut base)?;
+        let mut leases = Leases::from_base(&mut base)?;
+        let alarms = buckets::alarms_to_report(&mut base)?;
         let version = database::cluster_version(&mut base)?;
-        let (marks, mut revision) = database::meta(&mut base)?;
-        // The known minor versions can read each other's rows, so the storage version is dropped. etcd can then no
-        // longer reject an unknown version, so that check happens here.
-        let layout = marks
-            .get(meta::STORAGE_VERSION)
-            .and_then(|it| str::from_utf8(it).ok()?.parse().ok());
-        if let Some(minor) = layout.filter(|it| !MINORS.contains(it)) {
-            return Err(CopyError::UnknownMinorVersion(minor));
-        }
-        write_fixed_buckets(&mut base, &plan, sink)?;
-        let (mut rows, mut is_rewound) = (0, false);
-        sink.bucket(bucket::KEY).map_err(CopyError::Write)?;
-        database::history(&mut base, |key, record, row| {
-            if until.is_some_and(|until| key.main() > until) {
-                is_rewound = true;
-                return Ok(());
-            }
-            leases.attach(record.key, record.lease, None);
-            revision = revision.max(key.main());
-            rows += 1;
-            sink.row(row.key, row.value).map_err(CopyError::Write)
-        })?;
-        if !is_rewound {
-            // A key whose lease was missing in the cluster did not expire there either.
-            leases.forget_attachments();
-        }
+        let (base_meta, compaction_revision) = database::meta(&mut base)?;
+        buckets::require_known_storage_version(&base_meta)?;
+
+        buckets::write_fixed(&mut base, &plan, sink)?;
+        let copied = copy_history(&mut base, target, &mut leases, sink)?;
+
+        // A compaction can remove every row of the last revision, for example a deletion.
+        let revision = copied.last_revision.max(compaction_revision);
+
         Ok(Self {
             plan,
-            until,
-            times: [None; 2],
-            meta: marks,
+            target,
+            boundary_times: BoundaryTimes::default(),
+            base_meta,
             leases,
             skip_through: revision,
-            changes: 0,
-            report: Report {
+            next_sub_revision: 0,
+            report: ReplayReport {
                 base: revision,
                 revision,
-                rows,
+                rows: copied.rows,
                 events: 0,
                 skipped: 0,
                 leases_added: 0,
@@ -218,7 +150,7 @@ impl Replay {
                 alarms,
                 version,
             },
-            record: Vec::new(),
+            row_value: Vec::new(),
         })
     }
 
@@ -227,174 +159,196 @@ impl Replay {
         self.report.revision
     }
 
-    /// Returns the timestamps of the revision `until` and of the next revision, if their events were seen.
-    pub fn times(&self) -> [Option<Timestamp>; 2] {
-        self.times
+    pub fn boundary_times(&self) -> BoundaryTimes {
+        self.boundary_times
     }
 
     /// Starts the next delta. Events that are already applied are skipped: deltas from two writers overlap, and a base
-    /// may contain more than its name indicates.
-    pub fn delta(&mut self) {
+    /// may contain more than its name indicates. A revision never spans two deltas, so the current one is complete.
+    pub fn start_delta(&mut self) {
         self.skip_through = self.report.revision;
     }
 
-    /// Applies the next event. A revision never spans two deltas.
-    pub fn event<K: Sink>(
+    /// Applies the next event of the current delta, unless it is after the target or already in the database.
+    pub fn apply<K: Sink>(
         &mut self,
         event: &Event<'_>,
         sink: &mut K,
     ) -> Result<(), ReplayError<K::Error>> {
-        if let Some(until) = self.until.filter(|it| event.revision >= *it) {
-            let [last, omitted] = &mut self.times;
-            if event.revision > until {
-                omitted.get_or_insert(event.time);
-                return Ok(());
-            }
-            last.get_or_insert(event.time);
+        if self.target.is_some_and(|target| event.revision > target) {
+            self.boundary_times.first_omitted.get_or_insert(event.time);
+            return Ok(());
         }
-        let after = self.report.revision;
+        if self.target == Some(event.revision) {
+            self.boundary_times.last_restored.get_or_insert(event.time);
+        }
+
         if event.revision <= self.skip_through {
             self.report.skipped += 1;
             return Ok(());
         }
-        if event.revision == after.next() {
-            self.report.revision = event.revision;
-            self.changes = 0;
-        } else if event.revision != after {
-            let found = event.revision;
-            return Err(ReplayError::Hole { after, found });
-        }
-        let (record, tombstone) = match event.change {
+        self.advance_without_gap(event.revision)?;
+
+        match event.change {
             Change::Put {
-                created,
-                version,
-                value,
-                lease,
-                lease_ttl,
-            } => {
-                self.leases.attach(event.key, lease, lease_ttl);
-                let record = KeyValue {
-                    key: event.key,
-                    create_revision: created.get(),
-                    mod_revision: event.revision.get(),
-                    version,
-                    value,
-                    lease,
-                };
-                (record, false)
-            }
-            Change::Delete => {
-                self.leases.attach(event.key, 0, None);
-                let record = KeyValue {
-                    key: event.key,
-                    ..KeyValue::default()
-                };
-                (record, true)
-            }
-        };
-        self.record.clear();
-        record.encode(&mut self.record);
-        self.append(tombstone, sink)?;
+                lease, lease_ttl, ..
+            } => self.leases.record_put(event.key, lease, lease_ttl),
+            Change::Delete => self.leases.detach(event.key),
+        }
+
+        self.row_value.clear();
+        stored_record(event).encode(&mut self.row_value);
+        let is_tombstone = matches!(event.change, Change::Delete);
+        self.append_row(is_tombstone, sink)?;
+
         self.report.events += 1;
         Ok(())
     }
 
-    /// Writes all remaining buckets.
-    pub fn finish<K: Sink>(mut self, sink: &mut K) -> Result<Report, ReplayError<K::Error>> {
+    /// Checks that the target was reached, and writes the buckets that depend on the events.
+    pub fn finish<K: Sink>(mut self, sink: &mut K) -> Result<ReplayReport, ReplayError<K::Error>> {
         let reached = self.report.revision;
-        if let Some(target) = self.until.filter(|it| *it != reached) {
+        if let Some(target) = self.target
+            && target != reached
+        {
             return Err(ReplayError::Missed { reached, target });
         }
+
         if let Some(bump) = self.plan.bump {
-            let revision = reached;
-            let bumped = bump.applied_to(revision);
-            self.report.revision = bumped.ok_or(ReplayError::Bump { revision, bump })?;
-            self.changes = 0;
-            self.record.clear();
-            self.append(false, sink)?;
+            self.bump_revision(bump, sink)?;
         }
-        self.write_meta(sink).map_err(ReplayError::Write)?;
-        let added = self.leases.write(self.plan.unknown_ttl.get().into(), sink);
-        (self.report.leases_added, self.report.leases_guessed) =
-            added.map_err(ReplayError::Write)?;
-        Ok(self.report)
+
+        buckets::write_meta(self.base_meta, &self.plan, self.report.revision, sink)
+            .map_err(ReplayError::Write)?;
+
+        let added = self
+            .leases
+            .add_missing_records(self.plan.unknown_ttl.get().into());
+        self.leases.write(sink).map_err(ReplayError::Write)?;
+
+        Ok(ReplayReport {
+            leases_added: added.total,
+            leases_guessed: added.with_unknown_ttl,
+            ..self.report
+        })
     }
 
-    /// Appends the record as the next change of the last revision.
-    fn append<K: Sink>(
+    /// Every revision has at least one event, so a revision that is left out means that a write is missing.
+    fn advance_without_gap<W>(&mut self, revision: Revision) -> Result<(), ReplayError<W>> {
+        let current = self.report.revision;
+
+        if revision == current.next() {
+            self.start_revision(revision);
+        } else if revision != current {
+            return Err(ReplayError::Hole {
+                after: current,
+                found: revision,
+            });
+        }
+        Ok(())
+    }
+
+    /// etcd continues from the revision of its last row, so an empty row raises the revision without changing a key.
+    fn bump_revision<K: Sink>(
         &mut self,
-        tombstone: bool,
+        bump: Bump,
         sink: &mut K,
     ) -> Result<(), ReplayError<K::Error>> {
-        let key = RowKey::new(self.report.revision, self.changes, tombstone);
-        let row = sink.row(key.bytes().as_ref(), &self.record);
-        row.map_err(ReplayError::Write)?;
+        let revision = self.report.revision;
+        let Some(bumped) = bump.applied_to(revision) else {
+            return Err(ReplayError::Bump { revision, bump });
+        };
+
+        self.start_revision(bumped);
+        self.row_value.clear();
+        self.append_row(false, sink)
+    }
+
+    fn start_revision(&mut self, revision: Revision) {
+        self.report.revision = revision;
+        self.next_sub_revision = 0;
+    }
+
+    /// Appends `row_value` as the next change of the current revision.
+    fn append_row<K: Sink>(
+        &mut self,
+        is_tombstone: bool,
+        sink: &mut K,
+    ) -> Result<(), ReplayError<K::Error>> {
+        let row_key = RowKey::new(self.report.revision, self.next_sub_revision, is_tombstone);
+        sink.row(row_key.bytes().as_ref(), &self.row_value)
+            .map_err(ReplayError::Write)?;
+
         // No request is large enough to overflow the counter.
-        self.changes = self.changes.saturating_add(1);
+        self.next_sub_revision = self.next_sub_revision.saturating_add(1);
         self.report.rows += 1;
         Ok(())
     }
-
-    fn write_meta<K: Sink>(&mut self, sink: &mut K) -> Result<(), K::Error> {
-        for stale_key in [meta::CONF_STATE, meta::STORAGE_VERSION] {
-            self.meta.remove(stale_key);
-        }
-        let mut set = |key: &[u8], value: &[u8]| self.meta.insert(key.to_vec(), value.to_vec());
-        let index = self.plan.consistent_index.to_be_bytes();
-        set(meta::CONSISTENT_INDEX, &index);
-        set(meta::TERM, &1_u64.to_be_bytes());
-        if self.plan.retained == Retained::LiveKeys {
-            let mark = RowKey::new(self.report.revision, 0, false).bytes();
-            set(meta::SCHEDULED_COMPACTION, mark.as_ref());
-            set(meta::FINISHED_COMPACTION, mark.as_ref());
-        }
-        database::write(bucket::META, &self.meta, sink)
-    }
 }
 
-/// Writes the buckets that no event changes.
-fn write_fixed_buckets<S: ReadAt, K: Sink>(
+struct CopiedHistory {
+    rows: u64,
+    last_revision: Revision,
+}
+
+/// Copies the rows of bucket `key` up to the target, and leaves that bucket open for the events.
+fn copy_history<S: ReadAt, K: Sink>(
     base: &mut Reader<S>,
-    plan: &Plan,
+    target: Option<Revision>,
+    leases: &mut Leases,
     sink: &mut K,
-) -> Result<(), CopyError<S::Error, K::Error>> {
-    let mut replaced = BTreeMap::from([(bucket::MEMBERS, plan.members.clone())]);
-    replaced.extend(
-        [bucket::MEMBERS_REMOVED, bucket::CLUSTER, bucket::ALARM].map(|it| (it, Rows::new())),
-    );
-    if plan.omits_users {
-        replaced.extend(
-            [bucket::AUTH, bucket::AUTH_USERS, bucket::AUTH_ROLES].map(|it| (it, Rows::new())),
-        );
+) -> Result<CopiedHistory, CopyError<S::Error, K::Error>> {
+    let mut copied = CopiedHistory {
+        rows: 0,
+        last_revision: Revision::FIRST,
+    };
+    let mut is_rewound = false;
+
+    sink.bucket(bucket::KEY).map_err(CopyError::Write)?;
+    database::history(base, |row_key, record, row| {
+        let revision = row_key.main();
+        if target.is_some_and(|target| revision > target) {
+            is_rewound = true;
+            return Ok(());
+        }
+
+        // A tombstone has no lease, so it detaches its key like a put without a lease.
+        leases.record_put(record.key, record.lease, None);
+        copied.last_revision = copied.last_revision.max(revision);
+        copied.rows += 1;
+        sink.row(row.key, row.value).map_err(CopyError::Write)
+    })?;
+
+    // A rewound base lacks the leases that were revoked after the target, so those need new records. In any other base, a
+    // missing lease was missing in the cluster too, and its key did not expire there either.
+    if !is_rewound {
+        leases.forget_attachments();
     }
-    replaced.extend(plan.origin.map(|it| (origin::BUCKET, it.rows())));
-    let mut names = BTreeSet::from(bucket::ALL.map(<[u8]>::to_vec));
-    names.extend(base.names());
-    for (name, rows) in &replaced {
-        database::write(name, rows, sink).map_err(CopyError::Write)?;
-    }
-    for name in replaced
-        .into_keys()
-        .chain([bucket::KEY, bucket::LEASE, bucket::META])
-    {
-        names.remove(name);
-    }
-    names
-        .iter()
-        .try_for_each(|name| database::copy(base, name, sink))
+    Ok(copied)
 }
 
-fn alarms<S: ReadAt, W>(base: &mut Reader<S>) -> Result<Vec<Alarm>, CopyError<S::Error, W>> {
-    let mut alarms = Vec::new();
-    base.rows(bucket::ALARM, |row: Row<'_>| {
-        let alarm = Alarm::decode(row.key).map_err(|why| CopyError::record(&row, why))?;
-        match alarm.kind {
-            AlarmKind::NoSpace => {}
-            AlarmKind::Corrupt | AlarmKind::Other(_) => alarms.push(alarm),
-        }
-        Ok(())
-    })?;
-    Ok(alarms)
+/// Returns the record that etcd stores for an event. The record of a deletion has only the key.
+fn stored_record<'a>(event: &Event<'a>) -> KeyValue<'a> {
+    match event.change {
+        Change::Put {
+            created,
+            version,
+            value,
+            lease,
+            lease_ttl: _,
+        } => KeyValue {
+            key: event.key,
+            create_revision: created.get(),
+            mod_revision: event.revision.get(),
+            version,
+            value,
+            lease,
+        },
+        Change::Delete => KeyValue {
+            key: event.key,
+            ..KeyValue::default()
+        },
+    }
 }
 
 #[cfg(test)]

@@ -11,16 +11,36 @@ use druid_etcd_format::offline_hash::short_digest;
 
 use crate::database::CopyError;
 
+/// The lease ID of a key that has no lease.
+const NO_LEASE: i64 = 0;
+
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     /// By unsigned ID, which is the order of the rows.
     records: BTreeMap<u64, Lease>,
-    /// The ID and the known TTL of each key's lease, if that lease has no record. The map's keys are digests.
-    attached: BTreeMap<[u8; 16], (i64, Option<i64>)>,
+    /// The keys whose current lease has no record, by the digest of the key.
+    attached: BTreeMap<[u8; 16], Attachment>,
+}
+
+/// The lease of one key.
+#[derive(Debug, Default)]
+struct Attachment {
+    lease: i64,
+    /// In seconds, if a put of this key has recorded it.
+    ttl: Option<i64>,
+}
+
+/// Counts the lease records that the full snapshot lacks.
+#[derive(Default)]
+pub(super) struct AddedLeases {
+    pub(super) total: u64,
+    pub(super) with_unknown_ttl: u64,
 }
 
 impl Leases {
-    pub(super) fn of<S: ReadAt, W>(base: &mut Reader<S>) -> Result<Self, CopyError<S::Error, W>> {
+    pub(super) fn from_base<S: ReadAt, W>(
+        base: &mut Reader<S>,
+    ) -> Result<Self, CopyError<S::Error, W>> {
         let mut leases = Self::default();
         base.rows(bucket::LEASE, |row: Row<'_>| {
             let lease = Lease::decode(row.value).map_err(|why| CopyError::record(&row, why))?;
@@ -30,12 +50,30 @@ impl Leases {
         Ok(leases)
     }
 
-    /// Records a change of a key. `lease` is 0 for a deletion, and for a put without a lease.
-    pub(super) fn attach(&mut self, key: &[u8], lease: i64, ttl: Option<i64>) {
-        if lease != 0 && !self.records.contains_key(&lease.cast_unsigned()) {
-            let entry = self.attached.entry(short_digest(key)).or_default();
-            *entry = (lease, ttl.or(entry.1.filter(|_| entry.0 == lease)));
-        } else if !self.attached.is_empty() {
+    /// Tracks which lease a key has after a put. A lease of the full snapshot keeps its record, whatever `ttl` is.
+    pub(super) fn record_put(&mut self, key: &[u8], lease: i64, ttl: Option<i64>) {
+        if lease == NO_LEASE || self.records.contains_key(&lease.cast_unsigned()) {
+            self.detach(key);
+            return;
+        }
+
+        // A TTL belongs to its lease, so it is unknown once the key moves to another lease.
+        let entry = self.attached.entry(short_digest(key)).or_default();
+        let known_ttl = if entry.lease == lease {
+            entry.ttl
+        } else {
+            None
+        };
+        *entry = Attachment {
+            lease,
+            ttl: ttl.or(known_ttl),
+        };
+    }
+
+    /// Notes that a key no longer needs a new lease record.
+    pub(super) fn detach(&mut self, key: &[u8]) {
+        // This runs for most rows, so the digest is computed only if it can match.
+        if !self.attached.is_empty() {
             self.attached.remove(&short_digest(key));
         }
     }
@@ -44,33 +82,41 @@ impl Leases {
         self.attached.clear();
     }
 
-    /// Returns the number of new records, and how many of them have `unknown_ttl`.
-    pub(super) fn write<K: Sink>(
-        mut self,
-        unknown_ttl: i64,
-        sink: &mut K,
-    ) -> Result<(u64, u64), K::Error> {
-        let mut added: BTreeMap<i64, Option<i64>> = BTreeMap::new();
-        for (id, ttl) in self.attached.into_values() {
-            let known = added.entry(id).or_default();
-            *known = ttl.max(*known);
+    /// Creates a record for each lease that still has a key. The lease gets the longest TTL that any of those keys has
+    /// recorded, or else `unknown_ttl`.
+    pub(super) fn add_missing_records(&mut self, unknown_ttl: i64) -> AddedLeases {
+        let mut ttl_by_lease: BTreeMap<i64, Option<i64>> = BTreeMap::new();
+        for attachment in std::mem::take(&mut self.attached).into_values() {
+            let longest = ttl_by_lease.entry(attachment.lease).or_default();
+            *longest = attachment.ttl.max(*longest);
         }
-        for (&id, ttl) in &added {
+
+        let mut added = AddedLeases::default();
+        for (id, ttl) in ttl_by_lease {
             let lease = Lease {
                 id,
                 ttl: ttl.unwrap_or(unknown_ttl),
                 remaining_ttl: 0,
             };
             self.records.insert(id.cast_unsigned(), lease);
+
+            added.total += 1;
+            if ttl.is_none() {
+                added.with_unknown_ttl += 1;
+            }
         }
+        added
+    }
+
+    pub(super) fn write<K: Sink>(self, sink: &mut K) -> Result<(), K::Error> {
         sink.bucket(bucket::LEASE)?;
+
         let mut record = Vec::new();
         for (id, lease) in self.records {
             record.clear();
             lease.encode(&mut record);
             sink.row(&id.to_be_bytes(), &record)?;
         }
-        let guessed = added.values().filter(|it| it.is_none()).count();
-        Ok((added.len() as u64, guessed as u64))
+        Ok(())
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! Whether a row is still needed depends on later rows. The chain is therefore replayed twice: into a [`LiveRowScan`], which
 //! writes nothing, and then into a [`SelectingSink`]. The result has the same rows as etcd keeps, so their hashes match.
+//!
+//! A row is *live* if it is the last change of its key and is no deletion. The scan identifies the live rows by their
+//! position in bucket `key`, so both passes must replay the same chain with the same plan.
 
 use std::convert::Infallible;
 
@@ -25,13 +28,48 @@ pub enum Retained {
     },
 }
 
+/// Numbers the rows of bucket `key`. Both passes use it, so they agree on the positions.
+#[derive(Debug, Default)]
+struct HistoryCursor {
+    in_history: bool,
+    next_position: u64,
+}
+
+/// A row of bucket `key`.
+struct HistoryRow {
+    position: u64,
+    revision: Revision,
+    is_tombstone: bool,
+}
+
+impl HistoryCursor {
+    fn enter_bucket(&mut self, name: &[u8]) {
+        self.in_history = name == bucket::KEY;
+    }
+
+    /// Returns `None` for a row that is not part of the key history.
+    fn advance(&mut self, row_key: &[u8]) -> Option<HistoryRow> {
+        if !self.in_history {
+            return None;
+        }
+        let row_key = RowKey::parse(row_key)?;
+
+        let position = self.next_position;
+        self.next_position += 1;
+        Some(HistoryRow {
+            position,
+            revision: row_key.main(),
+            is_tombstone: row_key.is_tombstone(),
+        })
+    }
+}
+
 /// Finds the rows to keep, in about 40 bytes of memory per key.
 #[derive(Debug)]
 pub struct LiveRowScan {
     retained: Retained,
     live: LiveRows,
-    position: u64,
-    in_history: bool,
+    cursor: HistoryCursor,
 }
 
 impl LiveRowScan {
@@ -40,8 +78,7 @@ impl LiveRowScan {
         (retained != Retained::Everything).then(|| Self {
             retained,
             live: LiveRows::default(),
-            position: 0,
-            in_history: false,
+            cursor: HistoryCursor::default(),
         })
     }
 
@@ -63,19 +100,24 @@ impl Sink for LiveRowScan {
     type Error = Infallible;
 
     fn bucket(&mut self, name: &[u8]) -> Result<(), Infallible> {
-        self.in_history = name == bucket::KEY;
+        self.cursor.enter_bucket(name);
         Ok(())
     }
 
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Infallible> {
-        let Some(change) = RowKey::parse(key).filter(|_| self.in_history) else {
+        let Some(row) = self.cursor.advance(key) else {
             return Ok(());
         };
-        if !matches!(self.retained, Retained::Hashed { revision, .. } if change.main() > revision) {
-            let key = KeyValue::decode(value).map_or(key, |it| it.key);
-            self.live.push(self.position, key, change.is_tombstone());
+
+        // A change after the hashed revision must not supersede the row that was live at that revision.
+        if let Retained::Hashed { revision, .. } = self.retained
+            && row.revision > revision
+        {
+            return Ok(());
         }
-        self.position += 1;
+
+        let etcd_key = KeyValue::decode(value).map_or(key, |record| record.key);
+        self.live.push(row.position, etcd_key, row.is_tombstone);
         Ok(())
     }
 }
@@ -85,8 +127,15 @@ impl Sink for LiveRowScan {
 pub struct RowSelection {
     /// Ascending positions in bucket `key`.
     live: Vec<u64>,
-    /// All rows from this revision on are kept too.
+    /// All rows from this revision on are kept too. `None` keeps the rows of every revision.
     complete_from: Option<Revision>,
+}
+
+impl RowSelection {
+    fn keeps(&self, row: &HistoryRow) -> bool {
+        let is_revision_kept = self.complete_from.is_none_or(|first| row.revision >= first);
+        is_revision_kept || self.live.binary_search(&row.position).is_ok()
+    }
 }
 
 /// Passes the selected rows of bucket `key`, and all other buckets, to another sink.
@@ -94,9 +143,8 @@ pub struct RowSelection {
 pub struct SelectingSink<'a, K> {
     inner: &'a mut K,
     selection: RowSelection,
-    position: u64,
+    cursor: HistoryCursor,
     kept: u64,
-    in_history: bool,
 }
 
 impl<'a, K> SelectingSink<'a, K> {
@@ -104,9 +152,8 @@ impl<'a, K> SelectingSink<'a, K> {
         Self {
             inner,
             selection,
-            position: 0,
+            cursor: HistoryCursor::default(),
             kept: 0,
-            in_history: false,
         }
     }
 
@@ -120,20 +167,18 @@ impl<K: Sink> Sink for SelectingSink<'_, K> {
     type Error = K::Error;
 
     fn bucket(&mut self, name: &[u8]) -> Result<(), K::Error> {
-        self.in_history = name == bucket::KEY;
+        self.cursor.enter_bucket(name);
         self.inner.bucket(name)
     }
 
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), K::Error> {
-        if let Some(change) = RowKey::parse(key).filter(|_| self.in_history) {
-            let is_kept = Some(change.main()) >= self.selection.complete_from
-                || self.selection.live.binary_search(&self.position).is_ok();
-            self.position += 1;
-            if !is_kept {
+        if let Some(row) = self.cursor.advance(key) {
+            if !self.selection.keeps(&row) {
                 return Ok(());
             }
             self.kept += 1;
         }
+
         self.inner.row(key, value)
     }
 }

@@ -1,10 +1,11 @@
 //! Tests for `replay`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::fmt;
 
 use druid_etcd_format::bolt::{BoltDamage, PageSize, Writer, walk};
-use druid_etcd_format::mvcc::Lease;
+use druid_etcd_format::mvcc::{AlarmKind, Lease};
 use jiff::Timestamp;
 use proptest::prelude::*;
 
@@ -151,12 +152,12 @@ fn pass(
     plan: Plan,
     deltas: &[&[Event<'_>]],
     sink: &mut impl Sink<Error: fmt::Display>,
-) -> Result<Report, String> {
+) -> Result<ReplayReport, String> {
     let mut replay = Replay::begin(base, plan, None, sink).map_err(|it| it.to_string())?;
     for delta in deltas {
-        replay.delta();
+        replay.start_delta();
         for event in *delta {
-            replay.event(event, sink).map_err(|it| it.to_string())?;
+            replay.apply(event, sink).map_err(|it| it.to_string())?;
         }
     }
     replay.finish(sink).map_err(|it| it.to_string())
@@ -166,7 +167,7 @@ fn replay(
     base: &Buckets,
     plan: Plan,
     deltas: &[&[Event<'_>]],
-) -> Result<(Buckets, Report), String> {
+) -> Result<(Buckets, ReplayReport), String> {
     let (base, mut selection) = (file(base), RowSelection::default());
     if let Some(mut scan) = LiveRowScan::new(plan.retained) {
         let report = pass(&base, plan.clone(), deltas, &mut scan)?;
@@ -201,7 +202,7 @@ fn only_the_old_cluster_identity_is_dropped() {
         member: 1,
         kind: AlarmKind::Corrupt,
     };
-    let expected = Report {
+    let expected = ReplayReport {
         base: revision(5),
         revision: revision(5),
         rows: 1,

@@ -9,12 +9,12 @@ use std::fs::File;
 use std::io;
 
 use druid_backup_core::auth::{AuthState, StoredUsers, UserNames};
-use druid_backup_core::listing::Chain;
+use druid_backup_core::listing::{Chain, Listing};
 use druid_backup_core::names::Key;
 use druid_backup_core::origin::Origin;
 use druid_backup_core::point::{Point, TimeWarning};
 use druid_backup_core::raft_index::{StartInputs, highest_start, recorded_start};
-use druid_backup_core::replay::{Plan, Report};
+use druid_backup_core::replay::{Plan, ReplayReport};
 use druid_backup_core::restorable::{ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route};
 use druid_common::clock;
 use druid_etcd_format::bolt::{DrainError, Sink};
@@ -25,8 +25,9 @@ use thiserror::Error;
 use super::evidence::Evidence;
 use super::output::{close, into_file};
 use super::progress::{Observer, Progress};
-use super::read::ReadError;
-use super::replay::{Failure, Pass};
+use super::read::{Base, ReadError};
+pub use super::replay::PlanError;
+use super::replay::{ChainReplay, ReplayFailure};
 use super::source::RestoreSource;
 
 /// A database that is written but not yet synced to disk.
@@ -42,7 +43,7 @@ pub struct Replayed {
     pub time_warning: Option<TimeWarning>,
     /// The lineage in the database of a new cluster.
     pub origin: Option<Origin>,
-    pub report: Report,
+    pub report: ReplayReport,
     /// Number of rows that were written to bucket `key`.
     pub rows: u64,
     /// The summary of the full snapshot, before replay.
@@ -67,9 +68,8 @@ pub enum RestoreError {
         path: std::path::PathBuf,
         source: io::Error,
     },
-    /// The requested restore is impossible with this backup.
-    #[error("{0}")]
-    Plan(String),
+    #[error(transparent)]
+    Plan(PlanError),
 }
 
 impl RestoreError {
@@ -109,8 +109,11 @@ pub(super) struct Output<'a, K, T> {
     pub(super) finish: &'a dyn Fn(K) -> io::Result<(u64, T)>,
 }
 
-/// Verifies every object. If one is corrupt, the replay restarts without it. If garbage collection deletes one, it restarts
-/// from a new listing.
+/// Verifies every object. If one is corrupt, the replay restarts without it.
+///
+/// Garbage collection can delete a listed snapshot before the restore reads it. The restore then restarts from a new
+/// listing, but only if that listing [supersedes](Listing::supersedes) the old one. A deleted last delta therefore fails
+/// the restore instead of shortening it.
 pub(super) fn replay_into<K: Sink<Error = DrainError<io::Error>>, T>(
     source: &RestoreSource<'_>,
     plan: &Plan,
@@ -154,37 +157,39 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
         listing: request.listing(),
         ..source.clone()
     };
+
     let mut known = ReadSoFar::default();
     let mut evidence = Evidence::new(source.runtime, source.location, source.spool, &mut known);
     loop {
         // The volume may not have room for an abandoned attempt beside the next download.
         let sink = (output.open)().map_err(RestoreError::output)?;
-        let done = match request.next(evidence.known)? {
+        let outcome = match request.next(evidence.known)? {
             RestoreStep::Read(read) => evidence
                 .read(read, progress)
                 .map(|()| None)
-                .map_err(Failure::from),
+                .map_err(ReplayFailure::from),
             RestoreStep::Replay(route) => {
-                follow(source, route, &mut evidence, plan, sink, output, progress).map(Some)
+                replay_route(source, route, &mut evidence, plan, sink, output, progress).map(Some)
             }
         };
-        match done {
+
+        match outcome {
             Ok(Some((mut replayed, finished))) => {
                 replayed.time_warning =
                     request.time_warning(evidence.known, replayed.point.revision);
                 return Ok((replayed, finished));
             }
             Ok(None) => {}
-            Err(Failure::Object(key, error)) => {
-                damaged(evidence.known, *key, error, source, progress)?;
+            Err(ReplayFailure::Object(key, error)) => {
+                record_corruption(evidence.known, *key, error, source, progress)?;
             }
-            Err(Failure::Output(error)) => return Err(RestoreError::output(error)),
-            Err(Failure::Plan(why)) => return Err(RestoreError::Plan(why)),
+            Err(ReplayFailure::Output(error)) => return Err(RestoreError::output(error)),
+            Err(ReplayFailure::Plan(error)) => return Err(RestoreError::Plan(error)),
         }
     }
 }
 
-fn follow<K: Sink<Error = DrainError<io::Error>>, T>(
+fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
     source: &RestoreSource<'_>,
     Route { chain, lost }: Route,
     evidence: &mut Evidence<'_>,
@@ -192,61 +197,44 @@ fn follow<K: Sink<Error = DrainError<io::Error>>, T>(
     mut sink: K,
     output: &Output<'_, K, T>,
     progress: &dyn Observer,
-) -> Result<(Replayed, T), Failure> {
-    let (listing, bumped_to) = (
-        source.listing,
-        plan.bump.and_then(|it| it.applied_to(chain.to)),
-    );
-    let base_database = Database::of(&evidence.base(&chain.base, progress)?.file);
+) -> Result<(Replayed, T), ReplayFailure> {
+    let verified_base = evidence.base(&chain.base, progress)?;
+    let base_database = Database::of(&verified_base.file);
     let auth = AuthState::of_database(base_database).ok();
     let users = StoredUsers::of_database(base_database)
         .ok()
         .map(UserNames::from);
 
-    let members = plan.members.len() as u64;
-    let raft_index = match plan.raise_index_above {
-        None => plan.consistent_index,
-        Some(elsewhere) => {
-            let in_base = recorded_start(Origin::of_database(base_database).unwrap_or_default());
-            let inputs = StartInputs {
-                members,
-                earlier_start: elsewhere.max(in_base).max(highest_start(listing)),
-                now: clock::now(),
-            };
-            inputs.start_index()
-        }
-    };
-
-    // A database without members is a snapshot of the same cluster.
-    let origin = (!plan.members.is_empty()).then(|| Origin {
-        restored_at: (plan.members.len() == 1).then(clock::now),
-        raft_index: (raft_index > members).then_some(raft_index),
-        ..listing
-            .timelines()
-            .origin(listing.timeline(), chain.to, bumped_to)
-    });
+    let raft_index = start_index(plan, source.listing, verified_base);
+    let origin = new_origin(plan, source.listing, &chain, raft_index);
     let plan = &Plan {
         consistent_index: raft_index,
         origin,
         ..plan.clone()
     };
-    let pass = Pass {
+
+    let replay = ChainReplay {
         source,
         chain: &chain,
         plan,
         progress,
     };
-    let selection = pass.select_rows(evidence.base(&chain.base, progress)?)?;
+    let selection = replay.select_rows(evidence.base(&chain.base, progress)?)?;
     let downloaded = evidence.take_base(&chain.base, progress)?;
     let base = downloaded.summary.clone();
-    let written = pass.write(downloaded, selection, &mut sink)?;
-    let (bytes, finished) = (output.finish)(sink).map_err(Failure::Output)?;
-    let [before, after] = written.times;
+    let written = replay.write(downloaded, selection, &mut sink)?;
+    let (bytes, finished) = (output.finish)(sink).map_err(ReplayFailure::Output)?;
+
+    let times = written.boundary_times;
     let point = Point {
         timeline: source.listing.timeline().id,
         revision: chain.to,
-        before: before.or_else(|| evidence.time_of(source.listing, chain.to)),
-        after: after.or_else(|| evidence.time_of(source.listing, chain.to.next())),
+        before: times
+            .last_restored
+            .or_else(|| evidence.time_of(source.listing, chain.to)),
+        after: times
+            .first_omitted
+            .or_else(|| evidence.time_of(source.listing, chain.to.next())),
     };
     let replayed = Replayed {
         chain,
@@ -266,8 +254,44 @@ fn follow<K: Sink<Error = DrainError<io::Error>>, T>(
     Ok((replayed, finished))
 }
 
+/// Returns the raft index of the new database. [`druid_backup_core::raft_index`] explains why it is raised.
+fn start_index(plan: &Plan, listing: &Listing, base: &Base) -> u64 {
+    let Some(outside_store) = plan.raise_index_above else {
+        return plan.consistent_index;
+    };
+
+    let base_origin = Origin::of_database(Database::of(&base.file)).unwrap_or_default();
+    let in_store = recorded_start(base_origin).max(highest_start(listing));
+    let inputs = StartInputs {
+        members: plan.members.len() as u64,
+        earlier_start: outside_store.max(in_store),
+        now: clock::now(),
+    };
+    inputs.start_index()
+}
+
+/// Returns the lineage to record in the database of a new cluster.
+fn new_origin(plan: &Plan, listing: &Listing, chain: &Chain, raft_index: u64) -> Option<Origin> {
+    // A database without members is a snapshot of the same cluster.
+    let members = plan.members.len() as u64;
+    if members == 0 {
+        return None;
+    }
+
+    let bumped_to = plan.bump.and_then(|bump| bump.applied_to(chain.to));
+    Some(Origin {
+        // Several members are restored separately, and their databases must be equal.
+        restored_at: (members == 1).then(clock::now),
+        // etcdutl's index is the number of members.
+        raft_index: (raft_index > members).then_some(raft_index),
+        ..listing
+            .timelines()
+            .origin(listing.timeline(), chain.to, bumped_to)
+    })
+}
+
 /// Records a corrupt object. Any other error aborts the restore.
-fn damaged(
+fn record_corruption(
     known: &mut ReadSoFar,
     key: Key,
     error: ReadError,

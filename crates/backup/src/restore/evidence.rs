@@ -90,8 +90,8 @@ impl<'a> Evidence<'a> {
         }
         let base = read::base(self.runtime, self.location, object, self.spool, progress);
         let base = base.map_err(|error| (object.key.clone(), error))?;
-        let compacted =
-            compaction_revision(Database::of(&base.file)).map_err(|it| of_database(object, it))?;
+        let compacted = compaction_revision(Database::of(&base.file))
+            .map_err(|error| unreadable_database(object, error))?;
         self.known.holds.insert(object.key.clone(), base.holds);
         self.known.compacted.insert(object.key.clone(), compacted);
         Ok(base)
@@ -99,20 +99,22 @@ impl<'a> Evidence<'a> {
 
     /// Returns the timestamp of a revision. It is only reported, so an unreadable delta does not fail the restore.
     pub(super) fn time_of(&self, listing: &Listing, revision: Revision) -> Option<Timestamp> {
-        let contains = |it: &&Object| match it.key.name.kind() {
-            Kind::Delta { start } => (start..=it.key.name.last()).contains(&revision),
-            Kind::Full => false,
-        };
         self.known
             .usable(listing)
-            .filter(contains)
-            .find_map(|delta| {
-                let mut time = None;
-                let read = self.events(delta, |it| {
-                    time = time.or((it.revision == revision).then_some(it.time));
-                });
-                read.ok().and(time)
-            })
+            .filter(|snapshot| snapshot.is_delta_with(revision))
+            .find_map(|delta| self.time_in_delta(delta, revision))
+    }
+
+    fn time_in_delta(&self, delta: &Object, revision: Revision) -> Option<Timestamp> {
+        let mut time = None;
+        let verified = self.events(delta, |event| {
+            if event.revision == revision {
+                time.get_or_insert(event.time);
+            }
+        });
+
+        verified.ok()?;
+        time
     }
 
     fn sample(
@@ -123,9 +125,8 @@ impl<'a> Evidence<'a> {
     ) -> Result<Sample, Unreadable> {
         if object.key.name.kind() == Kind::Full {
             let database = Database::of(&self.base(object, progress)?.file);
-            return Ok(
-                Sample::of_database(comparison, database).map_err(|it| of_database(object, it))?
-            );
+            return Ok(Sample::of_database(comparison, database)
+                .map_err(|error| unreadable_database(object, error))?);
         }
         let mut sample = Sample::new(comparison);
         self.events(object, |event| sample.push(event))?;
@@ -142,7 +143,10 @@ impl<'a> Evidence<'a> {
     }
 }
 
-fn of_database(object: &Object, error: CopyError<io::Error, Infallible>) -> (Key, ReadError) {
+fn unreadable_database(
+    object: &Object,
+    error: CopyError<io::Error, Infallible>,
+) -> (Key, ReadError) {
     let error = if let CopyError::Read(error) = error {
         ReadError::Spool(error)
     } else {

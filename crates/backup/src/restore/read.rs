@@ -296,14 +296,22 @@ impl Events {
         piece: &[u8],
         mut each: impl FnMut(&Event<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.decoder.feed(piece);
-        loop {
-            let event = self.decoder.next_event();
-            match event.map_err(|it| ReadError::Damaged(it.to_string()))? {
-                Some(event) => each(&event)?,
-                None => return Ok(()),
-            }
+        self.feed(piece);
+        while let Some(event) = self.next_event()? {
+            each(&event)?;
         }
+        Ok(())
+    }
+
+    pub(super) fn feed(&mut self, piece: &[u8]) {
+        self.decoder.feed(piece);
+    }
+
+    /// Returns `None` if the next event needs another piece.
+    pub(super) fn next_event(&mut self) -> Result<Option<Event<'_>>, ReadError> {
+        self.decoder
+            .next_event()
+            .map_err(|damage| ReadError::Damaged(damage.to_string()))
     }
 
     /// Verifies the checksum, and that the delta covers the revisions in its name.

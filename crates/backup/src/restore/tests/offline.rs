@@ -205,9 +205,9 @@ async fn replay_without_etcd(release: Release) {
     // The delta also contains older events.
     let mut decoder = Decoder::new(Decoder::LIMIT);
     decoder.feed(&delta(&history, base_revision - 5));
-    replay.delta();
+    replay.start_delta();
     while let Some(event) = decoder.next_event().unwrap() {
-        replay.event(&event, &mut writer).unwrap();
+        replay.apply(&event, &mut writer).unwrap();
     }
     decoder.finish().unwrap();
     let report = replay.finish(&mut writer).unwrap();
@@ -268,7 +268,7 @@ async fn rewritten_database_is_no_larger_than_a_defragmented_one() {
 }
 
 /// Writes a compacted database for the same member.
-fn compact(database: &FileAt, writer: &mut Writer) -> druid_backup_core::replay::Report {
+fn compact(database: &FileAt, writer: &mut Writer) -> druid_backup_core::replay::ReplayReport {
     let plan = Plan {
         members: rows(database, "members"),
         consistent_index: druid_backup_core::database::consistent_index(database).unwrap(),
