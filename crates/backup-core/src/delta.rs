@@ -23,6 +23,7 @@ use jiff::Timestamp;
 use thiserror::Error;
 
 pub use decode::Decoder;
+pub use element::InvalidEvent;
 pub use encode::Encoder;
 
 /// A change of one key.
@@ -100,7 +101,7 @@ pub enum DeltaDamage {
     Event {
         /// Offset in the uncompressed content.
         at: u64,
-        why: String,
+        why: InvalidEvent,
     },
     /// An element is larger than any etcd request could produce.
     #[error("the event at byte {at} is longer than {limit} bytes")]

@@ -2,7 +2,7 @@
 
 use druid_util::sha256::Sha256;
 
-use super::element::{self, EventHeader, RawEventHeader};
+use super::element::{self, EventHeader, InvalidEvent, RawEventHeader};
 use super::{DIGEST, DeltaDamage, Event, Sequence, Summary};
 
 /// Decodes events from an uncompressed delta that arrives in pieces of any size. Between calls, the decoder holds one
@@ -125,7 +125,7 @@ impl Decoder {
         Ok(Some(header))
     }
 
-    fn bad_event(&self, why: String) -> DeltaDamage {
+    fn bad_event(&self, why: InvalidEvent) -> DeltaDamage {
         let at = self.dropped + self.read as u64;
         DeltaDamage::Event { at, why }
     }

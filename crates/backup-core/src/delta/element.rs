@@ -9,8 +9,38 @@ use druid_etcd_format::Revision;
 use druid_util::text::place_in_json;
 use jiff::Timestamp;
 use serde::Deserialize;
+use thiserror::Error;
 
 use super::Change;
+
+/// Why an element is not an event that etcd could have produced.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum InvalidEvent {
+    /// The parser's own error is not kept, because it can quote a stored value.
+    #[error("{redacted}")]
+    Json { redacted: String },
+    #[error("the {field} is not base64: {error}")]
+    Base64 {
+        field: &'static str,
+        error: base64::DecodeError,
+    },
+    #[error("the key is missing")]
+    MissingKey,
+    #[error("mod_revision is missing")]
+    MissingRevision,
+    #[error("unknown type {0}")]
+    UnknownType(i32),
+    #[error("invalid lease TTL of {0} seconds")]
+    LeaseTtl(i64),
+    #[error(
+        "invalid combination of create_revision {create_revision}, mod_revision {mod_revision} and version {version}"
+    )]
+    InconsistentPut {
+        create_revision: i64,
+        mod_revision: Revision,
+        version: i64,
+    },
+}
 
 /// The unvalidated fields of an element, except for its key and value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,42 +96,47 @@ impl Body {
 
 impl RawEventHeader {
     /// Checks that etcd could have produced this event.
-    pub(super) fn validate(self, key: &[u8]) -> Result<EventHeader, String> {
+    pub(super) fn validate(self, key: &[u8]) -> Result<EventHeader, InvalidEvent> {
         if key.is_empty() {
-            return Err("the key is missing".to_owned());
+            return Err(InvalidEvent::MissingKey);
         }
-        let revision = Revision::new(self.mod_revision);
-        let revision = revision.ok_or_else(|| "mod_revision is missing".to_owned())?;
-        let (time, is_late) = (self.time, self.is_late);
+        let revision = Revision::new(self.mod_revision).ok_or(InvalidEvent::MissingRevision)?;
+
         let body = match self.kind {
             0 => self.put(revision)?,
             1 => Body::Delete,
-            other => return Err(format!("unknown type {other}")),
+            other => return Err(InvalidEvent::UnknownType(other)),
         };
         Ok(EventHeader {
             revision,
             body,
-            time,
-            is_late,
+            time: self.time,
+            is_late: self.is_late,
         })
     }
 
-    fn put(self, revision: Revision) -> Result<Body, String> {
+    fn put(&self, revision: Revision) -> Result<Body, InvalidEvent> {
         if let Some(ttl) = self.lease_ttl.filter(|it| *it < 1) {
-            return Err(format!("invalid lease TTL of {ttl} seconds"));
+            return Err(InvalidEvent::LeaseTtl(ttl));
         }
+
         let created = Revision::new(self.create_revision).filter(|it| *it <= revision);
         match created {
             Some(created) if self.version >= 1 => Ok(Body::Put {
                 created,
                 version: self.version,
                 lease: self.lease,
-                lease_ttl: self.lease_ttl.filter(|_| self.lease != 0),
+                lease_ttl: if self.lease == 0 {
+                    None
+                } else {
+                    self.lease_ttl
+                },
             }),
-            Some(_) | None => Err(format!(
-                "invalid combination of create_revision {}, mod_revision {revision} and version {}",
-                self.create_revision, self.version
-            )),
+            Some(_) | None => Err(InvalidEvent::InconsistentPut {
+                create_revision: self.create_revision,
+                mod_revision: revision,
+                version: self.version,
+            }),
         }
     }
 }
@@ -198,14 +233,19 @@ pub(super) fn any(
     json: &[u8],
     key: &mut Vec<u8>,
     value: &mut Vec<u8>,
-) -> Result<RawEventHeader, String> {
-    let element: Element<'_> = serde_json::from_slice(json).map_err(|it| place_in_json(&it))?;
+) -> Result<RawEventHeader, InvalidEvent> {
+    let element: Element<'_> =
+        serde_json::from_slice(json).map_err(|error| InvalidEvent::Json {
+            redacted: place_in_json(&error),
+        })?;
+
     let kv = element.event.kv;
-    for (name, text, bytes) in [("key", &kv.key, key), ("value", &kv.value, value)] {
+    for (field, text, bytes) in [("key", &kv.key, key), ("value", &kv.value, value)] {
         bytes.clear();
         let decoded = BASE64_STANDARD.decode_vec(text.as_bytes(), bytes);
-        decoded.map_err(|error| format!("the {name} is not base64: {error}"))?;
+        decoded.map_err(|error| InvalidEvent::Base64 { field, error })?;
     }
+
     Ok(RawEventHeader {
         kind: element.event.kind,
         create_revision: kv.create_revision,

@@ -240,7 +240,7 @@ fn invalid_event_is_rejected() {
         let json = format!("[{}]", PUT.replace(from, to));
         let found = damage(&json);
         assert!(
-            matches!(&found, DeltaDamage::Event { at: 1, why: it } if it.contains(why)),
+            matches!(&found, DeltaDamage::Event { at: 1, why: it } if it.to_string().contains(why)),
             "{json}: {found}"
         );
     }
@@ -300,7 +300,7 @@ fn lease_ttl_is_only_encoded_next_to_the_event() {
 }
 
 /// Parses an element with both parsers.
-fn both_ways(json: &[u8]) -> (Option<Read>, Result<Read, String>) {
+fn both_ways(json: &[u8]) -> (Option<Read>, Result<Read, InvalidEvent>) {
     let read = |claimed, key, value| Read {
         claimed,
         key,
@@ -398,7 +398,7 @@ proptest! {
             let bytes = encode(&[event]);
             let element = &bytes[1..bytes.len() - 1 - DIGEST];
             let (plain, any) = both_ways(element);
-            prop_assert_eq!(plain.ok_or_else(String::new), any);
+            prop_assert_eq!(plain.map(Ok), Some(any));
         }
     }
 

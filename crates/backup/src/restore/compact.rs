@@ -12,7 +12,7 @@ use druid_store::encrypted::require_keys;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
-use super::data_dir::verify_database;
+use super::data_dir::{ReadBackError, verify_database};
 use super::database::{self, Replayed, RestoreError};
 use super::progress::Observer;
 use super::source::RestoreSource;
@@ -34,7 +34,7 @@ pub enum CompactError {
     #[error(transparent)]
     Restore(#[from] RestoreError),
     #[error("the compacted database failed verification: {0}")]
-    ReadBack(String),
+    ReadBack(ReadBackError),
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The system clock is set before 1970.

@@ -5,8 +5,10 @@ use std::io;
 use std::num::{NonZeroU32, NonZeroU64};
 use std::path::PathBuf;
 
+use druid_backup_core::listing::Listing;
 use druid_backup_core::replay::{Bump, Plan};
 use druid_backup_core::restorable::coverage_by_name;
+use druid_backup_core::timeline::TimelineId;
 use druid_common::files::read_at::FileAt;
 use druid_common::files::writeback;
 use druid_etcd::data_dir::{DataDir, DataDirError};
@@ -64,7 +66,22 @@ pub enum RestoreDirError {
     DataDir(#[from] DataDirError),
     /// Indicates a bug or a hardware fault.
     #[error("the restored database failed verification: {0}; the data directory was not replaced")]
-    ReadBack(String),
+    ReadBack(ReadBackError),
+}
+
+/// Why a database failed [`verify_database`].
+#[derive(Debug, Error)]
+pub enum ReadBackError {
+    #[error(transparent)]
+    Open(io::Error),
+    /// The progress observer has stopped the verification before the first read.
+    #[error(transparent)]
+    Aborted(io::Error),
+    /// A page or a row is corrupt or unreadable.
+    #[error(transparent)]
+    Walk(#[from] WalkError<io::Error, RowDamage>),
+    #[error("found revision {found}, expected {expected}")]
+    WrongRevision { found: Revision, expected: Revision },
 }
 
 /// Restores into a data directory. `now` is used to name the directory that is moved aside.
@@ -77,6 +94,7 @@ pub fn restore(
     progress: &dyn Observer,
 ) -> Result<Restored, RestoreDirError> {
     let building = into.begin()?;
+
     let mut plan = Plan {
         unknown_ttl: options.unknown_ttl,
         omits_users: options.omits_users,
@@ -90,22 +108,14 @@ pub fn restore(
         plan = plan.compacted(Some(Bump::By(amount)));
     }
     let replayed = replay_verified(source, &plan, building.database(), progress)?;
-    // Record the revisions that were deliberately omitted, or the sidecar would restore them at startup. It reads the
-    // current timeline, which need not be the restored one.
-    let listing = source.listing;
-    let timelines = [
-        replayed.point.timeline,
-        listing.timeline().id,
-        listing.timelines().current().id,
-    ];
-    let newest = timelines
-        .into_iter()
-        .filter_map(|it| coverage_by_name(&listing.on(it)))
-        .map(|it| it.last)
-        .max();
-    if let Some(newest) = newest.filter(|it| *it > replayed.report.revision) {
+
+    // Record the revisions that were deliberately omitted, or the sidecar would restore them at startup.
+    if let Some(newest) = newest_stored_revision(source.listing, replayed.point.timeline)
+        && newest > replayed.report.revision
+    {
         building.leave_in_store(newest)?;
     }
+
     let built = building.finish(&identity.starting_at(replayed.raft_index))?;
     let announced = replaced::announce(into, &replayed, progress);
     let aside = built.swap_in(now)?;
@@ -114,6 +124,18 @@ pub fn restore(
         aside,
         announced,
     })
+}
+
+/// The sidecar reads the current timeline, which need not be the restored or the selected one, so all three count.
+fn newest_stored_revision(listing: &Listing, restored: TimelineId) -> Option<Revision> {
+    let selected = listing.timeline().id;
+    let current = listing.timelines().current().id;
+
+    [restored, selected, current]
+        .into_iter()
+        .filter_map(|timeline| coverage_by_name(&listing.on(timeline)))
+        .map(|coverage| coverage.last)
+        .max()
 }
 
 /// Returns the default plan for a member of a new cluster.
@@ -145,7 +167,7 @@ pub(super) fn replay_verified(
 
 pub(super) fn reader(database: &File) -> Result<FileAt, RestoreDirError> {
     let file = database.try_clone().and_then(FileAt::new);
-    file.map_err(|it| RestoreDirError::ReadBack(it.to_string()))
+    file.map_err(|error| RestoreDirError::ReadBack(ReadBackError::Open(error)))
 }
 
 /// Verifies every page and row of a database, and its revision.
@@ -153,17 +175,19 @@ pub fn verify_database(
     file: &FileAt,
     expected: Revision,
     progress: &dyn Observer,
-) -> Result<(), String> {
-    let mut rows = Rows::default();
+) -> Result<(), ReadBackError> {
     progress
         .start_stage("verifying the database", Some(file.size()))
-        .map_err(|error| error.to_string())?;
-    let walked = bolt::walk(ObservedFile(file, progress), |row| {
+        .map_err(ReadBackError::Aborted)?;
+
+    let mut rows = Rows::default();
+    bolt::walk(ObservedFile(file, progress), |row| {
         rows.row(row.bucket, row.key, row.value)
-    });
-    walked.map_err(|error: WalkError<io::Error, RowDamage>| error.to_string())?;
-    match rows.done().revision {
-        found if found == expected => Ok(()),
-        found => Err(format!("found revision {found}, expected {expected}")),
+    })?;
+
+    let found = rows.done().revision;
+    if found != expected {
+        return Err(ReadBackError::WrongRevision { found, expected });
     }
+    Ok(())
 }
