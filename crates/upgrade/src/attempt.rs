@@ -28,7 +28,7 @@ impl Round<'_> {
             Some(Trigger::TargetChanged)
         } else if outdated.is_some_and(|it| self.is_drift(it)) {
             Some(Trigger::MemberDrifted)
-        } else if self.record.is_acknowledged(self.want.acknowledged) {
+        } else if self.record.is_acknowledged(self.desired.acknowledged) {
             Some(Trigger::HaltAcknowledged)
         } else {
             None
@@ -37,7 +37,7 @@ impl Round<'_> {
 
     /// During a halt that a spec change cannot fix, only another version counts as a change.
     fn has_target_changed(&self) -> bool {
-        let (target, last) = (&self.want.target, &self.record.to);
+        let (target, last) = (&self.desired.target, &self.record.to);
         match &self.record.halt {
             Some(halt) if !halt.ends_on_spec_change() => target.version != last.version,
             Some(_) | None => target != last,
@@ -50,11 +50,11 @@ impl Round<'_> {
         let keeps_version =
             self.record.halt.is_none() && self.record.direction() == Direction::Same;
         self.record.phase == Phase::Done
-            || keeps_version && outdated.version != self.want.target.version
+            || keeps_version && outdated.version != self.desired.target.version
     }
 
     fn start_attempt(&mut self, trigger: Trigger, outdated: Option<MemberTemplate>) {
-        let target = &self.want.target;
+        let target = &self.desired.target;
         let upgrades_a_member = outdated
             .as_ref()
             .is_some_and(|it| it.version < target.version);
@@ -66,7 +66,7 @@ impl Round<'_> {
         let from = outdated.unwrap_or_else(|| previous.clone());
         let versions = (from.version, target.version);
         // An evicted pod may have been recreated from the template of the previous attempt.
-        self.record.touched |= self.seen.template.version == self.record.to.version;
+        self.record.touched |= self.observed.template.version == self.record.to.version;
         self.record = self.record.next_attempt(from, target.clone(), self.now);
         // A member on the target shows that the cluster tolerates both versions, so the preflight reports no skew.
         let may_be_mixed = trigger == Trigger::MemberDrifted || upgrades_a_member;
@@ -79,25 +79,25 @@ impl Round<'_> {
     fn accept_early_member(&mut self) {
         let is_starting = !self.record.touched && self.record.direction() == Direction::Upgrade;
         if is_starting && self.any_member_runs_target() {
-            self.record.mixed = Some((self.record.from.version, self.want.target.version));
+            self.record.mixed = Some((self.record.from.version, self.desired.target.version));
         }
     }
 
     /// Whether a member reports the target version.
     pub(super) fn any_member_runs_target(&self) -> bool {
-        let version = self.want.target.version;
-        let mut answers = self.seen.etcd.answers();
+        let version = self.desired.target.version;
+        let mut answers = self.observed.etcd.answers();
         answers.any(|(_, status)| status.version == version)
     }
 
     /// The template of an outdated member. A member on another version takes precedence, because it determines the
     /// direction of the attempt.
     fn outdated_template(&self) -> Option<MemberTemplate> {
-        let target = &self.want.target;
+        let target = &self.desired.target;
         let differs = |(_, version): &(_, Version)| *version != target.version;
-        let outdated = || self.seen.outdated(target);
+        let outdated = || self.observed.outdated(target);
         let (name, version) = outdated().find(differs).or_else(|| outdated().next())?;
-        let created_from = self.seen.processes[name].member_template();
+        let created_from = self.observed.processes[name].member_template();
         let template = created_from.unwrap_or(target).template.clone();
         Some(MemberTemplate { version, template })
     }

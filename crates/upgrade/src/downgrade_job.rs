@@ -18,11 +18,11 @@ impl Round<'_> {
     /// preflight, which refuses the attempt.
     pub(super) fn cancel_obsolete_downgrade(&mut self) -> Option<Step> {
         let to = self.record.to.version.minor;
-        let is_obsolete = self.seen.etcd.answers().any(|(_, status)| {
+        let is_obsolete = self.observed.etcd.answers().any(|(_, status)| {
             let job = status.downgrade;
             job.is_some_and(|job| job < to)
         });
-        let has_leader = self.seen.etcd.leader().is_some();
+        let has_leader = self.observed.etcd.leader().is_some();
         if !is_obsolete || !has_leader || !self.record.continues_unfinished_attempt() {
             return None;
         }
@@ -46,7 +46,7 @@ impl Round<'_> {
     /// that already runs the target, must also keep the storage version from rising again.
     pub(super) fn require_storage_version(&mut self) -> Option<Step> {
         let to = self.record.to.version.minor;
-        let answers = || self.seen.etcd.answers();
+        let answers = || self.observed.etcd.answers();
         let needs_migration = |status: &Status| requires_downgrade_job(status.version.minor, to);
         let is_version_held =
             answers().any(|(_, it)| it.version.minor == to || it.downgrade == Some(to));
@@ -69,13 +69,13 @@ impl Round<'_> {
     /// their data before that member restarted.
     pub(super) fn is_storage_migrated(&self) -> bool {
         let [from, to] = [&self.record.from, &self.record.to].map(|it| it.version.minor);
-        let mut running = self.seen.etcd.answers().map(|(_, it)| it.version.minor);
+        let mut running = self.observed.etcd.answers().map(|(_, it)| it.version.minor);
         !requires_downgrade_job(from, to) || running.any(|minor| minor == to)
     }
 
     /// Whether this minor version can read the data at every cluster version that the members report.
     pub(super) fn can_read(&self, minor: Minor) -> bool {
-        let answers = self.seen.etcd.answers();
+        let answers = self.observed.etcd.answers();
         let mut cluster_versions = answers.filter_map(|(_, it)| it.cluster_version);
         !cluster_versions.any(|it| requires_downgrade_job(it, minor))
     }

@@ -12,7 +12,7 @@ use crate::etcd::version::{Direction, Version, can_join};
 impl Round<'_> {
     /// Refuses the attempt if the image check has failed.
     pub(super) fn refuse_unusable_images(&mut self) -> Option<Step> {
-        let ImageCheck::Failed(why) = &self.seen.images else {
+        let ImageCheck::Failed(why) = &self.observed.images else {
             return None;
         };
         Some(Step::Refuse(vec![Refusal::ImageUnusable {
@@ -23,7 +23,7 @@ impl Round<'_> {
 
     /// The image check runs during the preflight and the snapshot, and must end before the template changes.
     pub(super) fn await_image_check(&mut self) -> Option<Step> {
-        let ImageCheck::Pending(what) = &self.seen.images else {
+        let ImageCheck::Pending(what) = &self.observed.images else {
             return None;
         };
         Some(self.wait(WaitReason::Preparing(what.clone())))
@@ -42,20 +42,21 @@ impl Round<'_> {
             || self.record.continues_unfinished_attempt();
         if !is_stopped
             || !is_upgrade
-            || self.seen.template.version <= old
+            || self.observed.template.version <= old
             || !self.can_read(old.minor)
         {
             return None;
         }
-        let mut answers = self.seen.etcd.answers();
+
+        let mut answers = self.observed.etcd.answers();
         let is_running = answers
             .any(|(name, status)| status.version == old && self.created_on(name) == Some(old));
         // The preflight waits for a crashing old member, which can get a corrected spec only from the old template.
-        let awaits_spec = self.seen.etcd.leader().is_some()
+        let awaits_spec = self.observed.etcd.leader().is_some()
             && self.failing_on(old).any(|(name, _)| {
-                self.seen.processes[name]
+                self.observed.processes[name]
                     .member_template()
-                    .is_some_and(|it| it.template != self.seen.template.template)
+                    .is_some_and(|actual| actual.template != self.observed.template.template)
             });
         (is_running || awaits_spec).then_some(Step::Act(Act::SetTemplate(old)))
     }
@@ -64,28 +65,31 @@ impl Round<'_> {
     /// or loses its volume. If that member cannot join on its version, it gets the version of the others, whatever the
     /// target, a hold or a halt. It has no data that a preflight or a snapshot could protect.
     pub(super) fn follow_cluster_version(&mut self) -> Option<Step> {
-        let etcd = &self.seen.etcd;
+        let etcd = &self.observed.etcd;
         let new = etcd.members.get(etcd.leader()?)?.status()?.version;
-        let has_risen = etcd.answers().all(|(_, it)| {
-            it.version == new && it.cluster_version == Some(new.minor) && it.downgrade.is_none()
+        let has_risen = etcd.answers().all(|(_, status)| {
+            status.version == new
+                && status.cluster_version == Some(new.minor)
+                && status.downgrade.is_none()
         });
-        let is_excluded = |name: &MemberName| {
-            etcd.answers().all(|it| it.0 != name)
-                && self.created_on(name).is_some_and(|it| !can_join(it, new))
-        };
+        if !has_risen {
+            return None;
+        }
+
         let (member, process) = self
-            .seen
+            .observed
             .processes
             .iter()
-            .find(|it| has_risen && is_excluded(it.0))?;
+            .find(|(name, _)| self.is_unable_to_join(name, new))?;
         let (Process::Running { incarnation, .. }
         | Process::NotStarted { incarnation, .. }
         | Process::Failing { incarnation, .. }) = *process
         else {
             return None;
         };
+
         self.record.current.take_if(|it| it.member == *member);
-        Some(Step::Act(if self.seen.template.version == new {
+        Some(Step::Act(if self.observed.template.version == new {
             Act::Restart {
                 member: member.clone(),
                 incarnation,
@@ -95,17 +99,28 @@ impl Round<'_> {
         }))
     }
 
+    /// Whether a member does not respond, and was created on a version that cannot join members on `others`.
+    fn is_unable_to_join(&self, member: &MemberName, others: Version) -> bool {
+        let responds = self.observed.reported_version(member).is_some();
+        !responds
+            && self
+                .created_on(member)
+                .is_some_and(|version| !can_join(version, others))
+    }
+
     /// Treats a member that fails on the target as the current replacement, although the engine has not restarted it.
     /// Otherwise the upgrade would wait forever for that member to become healthy.
     pub(super) fn adopt_failed_member(&mut self) -> Option<Step> {
         if self.record.direction() != Direction::Upgrade || self.record.phase == Phase::Done {
             return None;
         }
+
         // Cancelling a rollback is an upgrade too, but from a version that no member may ever have run.
         let is_on_old = |name| self.created_on(name) == Some(self.record.from.version);
-        if self.record.cleared.is_none() && !self.seen.processes.keys().any(is_on_old) {
+        if self.record.cleared.is_none() && !self.observed.processes.keys().any(is_on_old) {
             return None;
         }
+
         let is_unconfirmed =
             |name: &MemberName| self.record.members.get(name) != Some(&MemberPhase::Replaced);
         let member = self
@@ -113,6 +128,7 @@ impl Round<'_> {
             .map(|(name, _)| name)
             .find(|name| is_unconfirmed(name))?
             .clone();
+
         self.record.touched = true;
         self.record
             .members
@@ -130,37 +146,20 @@ impl Round<'_> {
     /// During a revert or the rollback of an unfinished upgrade, restarts every other member that fails on the new
     /// version. Such a member serves no client, and the quorum or the hash comparison may depend on it.
     pub(super) fn revert_failed_members(&mut self) -> Option<Step> {
-        let record = &self.record;
-        let current = record.current.as_ref();
-        let (from, to) = (record.from.version, record.to.version);
-        let (old, new) = (from.min(to), from.max(to));
-        let is_reverted = self.seen.template.version == old;
-        let applies = match (&record.halt, record.direction()) {
-            (Some(Halt::PutBack { .. } | Halt::PutBackFailed { .. }), Direction::Upgrade) => {
-                is_reverted
-            }
-            (None, Direction::Upgrade) => {
-                is_reverted && current.is_some_and(|it| it.failed.is_some())
-            }
-            (None, Direction::Downgrade) => {
-                // With a leader and no replacement in progress, the ordinary rules restart the member.
-                let is_blocked = current.is_some() || self.seen.etcd.leader().is_none();
-                let may_revert = is_reverted || current.is_none() && self.is_storage_migrated();
-                record.continues_unfinished_attempt()
-                    && !self.want.policy.paused
-                    && is_blocked
-                    && may_revert
-            }
-            (Some(_), _) | (None, Direction::Same) => false,
-        };
-        if !applies {
+        let old = self.record.from.version.min(self.record.to.version);
+        let new = self.record.from.version.max(self.record.to.version);
+        let is_template_reverted = self.observed.template.version == old;
+        if !self.may_revert_other_members(is_template_reverted) {
             return None;
         }
+
+        let current_member = self.record.current.as_ref().map(|current| &current.member);
         let (member, incarnation) = self
             .failing_on(new)
-            .find(|(name, _)| current.is_none_or(|it| it.member != **name))?;
-        let has_current_spec = self.seen.template.template == self.want.target.template;
-        Some(Step::Act(if is_reverted && has_current_spec {
+            .find(|(name, _)| Some(*name) != current_member)?;
+
+        let has_current_spec = self.observed.template.template == self.desired.target.template;
+        Some(Step::Act(if is_template_reverted && has_current_spec {
             Act::Restart {
                 member: member.clone(),
                 incarnation,
@@ -170,23 +169,52 @@ impl Round<'_> {
         }))
     }
 
+    /// Whether the attempt is already returning members to the old version, so that other failing members may follow.
+    fn may_revert_other_members(&self, is_template_reverted: bool) -> bool {
+        let current = self.record.current.as_ref();
+
+        match (&self.record.halt, self.record.direction()) {
+            (Some(Halt::PutBack { .. } | Halt::PutBackFailed { .. }), Direction::Upgrade) => {
+                is_template_reverted
+            }
+            (None, Direction::Upgrade) => {
+                is_template_reverted && current.is_some_and(Replacement::is_reverting)
+            }
+            (None, Direction::Downgrade) => {
+                // With a leader and no replacement in progress, the ordinary rules restart the member.
+                let is_blocked = current.is_some() || self.observed.etcd.leader().is_none();
+                let may_revert_template = current.is_none() && self.is_storage_migrated();
+
+                self.record.continues_unfinished_attempt()
+                    && !self.desired.policy.paused
+                    && is_blocked
+                    && (is_template_reverted || may_revert_template)
+            }
+            (Some(_), _) | (None, Direction::Same) => false,
+        }
+    }
+
     /// Returns the members that were created on this version and have exited too often, with their incarnations.
     fn failing_on(&self, version: Version) -> impl Iterator<Item = (&MemberName, u64)> {
-        self.seen.processes.iter().filter_map(move |(name, it)| {
-            let Process::Failing {
-                incarnation, exits, ..
-            } = it
-            else {
-                return None;
-            };
-            let fails = *exits >= self.want.limits.exits && self.created_on(name) == Some(version);
-            fails.then_some((name, *incarnation))
-        })
+        self.observed
+            .processes
+            .iter()
+            .filter_map(move |(name, process)| {
+                let Process::Failing {
+                    incarnation, exits, ..
+                } = process
+                else {
+                    return None;
+                };
+                let fails =
+                    *exits >= self.desired.limits.exits && self.created_on(name) == Some(version);
+                fails.then_some((name, *incarnation))
+            })
     }
 
     /// Returns the version that a member got from the template, or `None` if its image was changed manually.
     fn created_on(&self, member: &MemberName) -> Option<Version> {
-        let created_from = self.seen.processes.get(member)?.member_template()?;
+        let created_from = self.observed.processes.get(member)?.member_template()?;
         (created_from.template != TemplateHash::manually_changed()).then_some(created_from.version)
     }
 }

@@ -7,6 +7,18 @@ use crate::etcd::member::MemberName;
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::Version;
 
+impl MemberProblem {
+    /// Whether the process crash-loops or has not started, so that the member certainly does not vote.
+    pub(crate) fn is_down(&self) -> bool {
+        matches!(self, Self::Failing { .. } | Self::NotStarted(_))
+    }
+
+    /// Whether the process runs, but does not respond or is not ready. Such a member may still vote.
+    pub(crate) fn is_unresponsive(&self) -> bool {
+        matches!(self, Self::Silent(_) | Self::NotReady(_))
+    }
+}
+
 impl Observation {
     /// Returns the members that are known to differ from the target, with their versions. The version that a member
     /// reports takes precedence over the version in its template.
@@ -15,17 +27,20 @@ impl Observation {
         target: &MemberTemplate,
     ) -> impl Iterator<Item = (&MemberName, Version)> {
         self.processes.iter().filter_map(move |(name, process)| {
-            let status = self.etcd.members.get(name).and_then(Answer::status);
-            let version = status
-                .map(|status| status.version)
-                .or_else(|| process.version())?;
-            let template = process
+            let version = self.reported_version(name).or_else(|| process.version())?;
+            let has_other_spec = process
                 .member_template()
-                .map(|member_template| &member_template.template);
-            let is_updated = version == target.version
-                && template.is_none_or(|template| *template == target.template);
-            (!is_updated).then_some((name, version))
+                .is_some_and(|created_from| created_from.template != target.template);
+
+            let is_outdated = version != target.version || has_other_spec;
+            is_outdated.then_some((name, version))
         })
+    }
+
+    /// Returns `None` if the member has not responded.
+    pub(crate) fn reported_version(&self, name: &MemberName) -> Option<Version> {
+        let status = self.etcd.members.get(name)?.status()?;
+        Some(status.version)
     }
 
     /// Whether the member is known to differ from the target.
@@ -59,11 +74,13 @@ impl Observation {
             }
             Some(Process::Running { .. }) => {}
         }
+
         let status = match self.etcd.members.get(name) {
             None => return Some(MemberProblem::Silent("not queried".to_owned())),
             Some(Answer::Silent(why)) => return Some(MemberProblem::Silent(why.clone())),
             Some(Answer::Status(status)) => status,
         };
+
         Some(match self.etcd.unhealthy(status)? {
             Unhealthy::NotListed => MemberProblem::NotListed,
             Unhealthy::Learner => MemberProblem::Learner,

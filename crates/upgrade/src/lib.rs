@@ -7,6 +7,9 @@
 //! An *attempt* moves all members to one *target*: an etcd version and a pod template. A member that differs from the
 //! target is *outdated*. The *platform* runs the members: Kubernetes, or local processes in a rehearsal.
 //!
+//! The decision never deletes or restores a member's data, and restarts a member that may be part of the quorum only while
+//! all other members are healthy. The module `order` explains why that holds.
+//!
 //! `tests/exhaustive` searches the state space of the decision. This is a separate crate so that test builds can
 //! optimize it for that search.
 //!
@@ -18,12 +21,13 @@
 //! |---|---|
 //! | Start an attempt. An acknowledgement or another target version ends a halt this way. | `attempt` |
 //! | Verify or revert the member that restarted last. | `replacement` |
-//! | Require a recent preflight. A refusal, unlike a halt, is evaluated again. | `preflight` |
-//! | Require a matching member list, no blocking alarm, healthy members and a leader. | this module |
+//! | Require a recent preflight. A refusal, unlike a halt, is evaluated again. | `preconditions`, `preflight` |
+//! | Require a matching member list, no blocking alarm, healthy members and a leader. | `preconditions` |
 //! | Keep the template safe for a pod that Kubernetes recreates. | `evictions` |
 //! | Require a verified snapshot before an upgrade. | `snapshot` |
 //! | Require a data format that the target can read. | `downgrade_job` |
 //! | Restart the followers, and then the leader. | `order` |
+//! | Wait for the cluster version, and compare the data of all members. | `completion` |
 //!
 //! Two guards can replace the step of any rule: `withdraw_template` and `limit_restarts`.
 //!
@@ -38,6 +42,7 @@
 
 mod attempt;
 pub mod auth;
+mod completion;
 pub mod config_keys;
 mod downgrade_job;
 pub mod etcd;
@@ -49,6 +54,7 @@ mod health;
 pub mod manual;
 pub mod member_files;
 mod order;
+mod preconditions;
 pub mod preflight;
 pub mod problem;
 mod record;
@@ -62,6 +68,7 @@ mod step;
 mod template_tests;
 #[cfg(test)]
 mod tests;
+mod waiting;
 pub mod wal_replay;
 
 use jiff::Timestamp;
@@ -72,9 +79,8 @@ pub use record::{
 };
 pub use step::{Act, Halt, MemberProblem, Needs, Step, Wait, WaitReason};
 
-use crate::etcd::cluster::{AlarmKind, Answered, DeepReads, Hashes, Observation, Process};
-use crate::etcd::version::{self, Direction};
-use crate::refusal::Refusal;
+use crate::etcd::cluster::{DeepReads, Hashes, Observation};
+use crate::etcd::member::MemberName;
 
 /// The number of restarts without progress that an attempt may make beyond one per member.
 const SPARE_RESTARTS: u32 = 2;
@@ -89,26 +95,28 @@ pub struct Decision {
 
 /// Returns the next step. Equal arguments always yield the same decision.
 pub fn decide(
-    want: &DesiredState,
+    desired: &DesiredState,
     record: &Record,
-    seen: &Observation,
+    observed: &Observation,
     now: Timestamp,
 ) -> Decision {
     let mut round = Round {
-        want,
-        seen,
+        desired,
+        observed,
         now,
         record: record.clone(),
     };
     round.start_attempt_if_due();
-    let step = Round::RULES
+
+    let proposed = Round::RULES
         .iter()
         .find_map(|rule| rule(&mut round))
         .unwrap_or(Step::Done);
     let step = round
-        .withdraw_template(&step)
-        .or_else(|| round.limit_restarts(&step))
-        .unwrap_or(step);
+        .withdraw_template(&proposed)
+        .or_else(|| round.limit_restarts(&proposed))
+        .unwrap_or(proposed);
+
     round.record_step(&step);
     Decision {
         record: round.record,
@@ -118,8 +126,8 @@ pub fn decide(
 
 /// The inputs of one decision, and the copy of the record that the rules update.
 struct Round<'a> {
-    want: &'a DesiredState,
-    seen: &'a Observation,
+    desired: &'a DesiredState,
+    observed: &'a Observation,
     now: Timestamp,
     record: Record,
 }
@@ -127,7 +135,7 @@ struct Round<'a> {
 impl Round<'_> {
     /// The first rule that returns a step decides. The order is the safety argument: each rule can rely on the checks
     /// of all earlier rules.
-    const RULES: [fn(&mut Self) -> Option<Step>; 22] = [
+    const RULES: [fn(&mut Self) -> Option<Step>; 23] = [
         // Finish the work in progress, and recover from failures.
         Self::follow_cluster_version,
         Self::revert_failed_members,
@@ -140,7 +148,8 @@ impl Round<'_> {
         // Check that another member may restart.
         Self::require_preflight,
         Self::wait_if_paused,
-        Self::require_membership_and_no_alarm,
+        Self::require_matching_membership,
+        Self::require_no_blocking_alarm,
         Self::require_healthy_members,
         Self::require_leader,
         Self::refuse_unusable_images,
@@ -164,16 +173,21 @@ impl Round<'_> {
         else {
             return None;
         };
-        let Restarts { count, last } = self.record.restarts;
+
         // A revert may restart every member once.
-        let members = u32::try_from(self.seen.processes.len()).unwrap_or(u32::MAX);
-        let is_exceeded = count >= members.saturating_add(SPARE_RESTARTS);
-        (is_exceeded && last != Some(*incarnation)).then(|| {
-            self.halt(Halt::RestartLimit {
-                member: member.clone(),
-                restarts: count,
-            })
-        })
+        let members = u32::try_from(self.observed.processes.len()).unwrap_or(u32::MAX);
+        let limit = members.saturating_add(SPARE_RESTARTS);
+
+        let restarts = self.record.restarts;
+        let is_already_counted = restarts.last == Some(*incarnation);
+        if restarts.count < limit || is_already_counted {
+            return None;
+        }
+
+        Some(self.halt(Halt::RestartLimit {
+            member: member.clone(),
+            restarts: restarts.count,
+        }))
     }
 
     /// Keeps a halted attempt halted. Only a halt about a member that did not start clears itself, once that member
@@ -182,12 +196,7 @@ impl Round<'_> {
         let halt = self.record.halt.clone()?;
         let has_recovered = match &halt {
             Halt::StaysDown { member, .. } | Halt::PutBackFailed { member, .. } => {
-                let problem = self.seen.problem(member);
-                // A member is not at fault for having no leader while the whole cluster has none.
-                let has_leader = self.seen.etcd.leader().is_some();
-                self.seen.processes.contains_key(member)
-                    && (problem.is_none()
-                        || !has_leader && problem == Some(MemberProblem::NoLeader))
+                self.has_recovered(member)
             }
             Halt::SnapshotFailed { .. }
             | Halt::PutBack { .. }
@@ -198,194 +207,27 @@ impl Round<'_> {
         if !has_recovered {
             return Some(Step::Halt(halt));
         }
+
         self.record.halt = None;
         self.record.begun = None;
         None
     }
 
-    /// Completes the attempt once all members run the target, the cluster version has followed, and the hashes match.
-    fn finish_if_all_updated(&mut self) -> Option<Step> {
-        let target = self.record.to.clone();
-        if self.seen.outdated(&target).next().is_some() {
-            return None;
+    fn has_recovered(&self, member: &MemberName) -> bool {
+        match self.observed.problem(member) {
+            None => true,
+            // A member is not at fault for having no leader while the whole cluster has none.
+            Some(MemberProblem::NoLeader) => self.observed.etcd.leader().is_none(),
+            Some(_) => false,
         }
-        if self.seen.template != target {
-            let mut templates = self.seen.processes.values().map(Process::member_template);
-            if templates.any(|it| it.is_some()) {
-                return Some(Step::Act(Act::SetTemplate(target.version)));
-            }
-            // No member is running. Changing the template now would start all members on the target version at once.
-            let (member, problem) = self.seen.unhealthy().next()?;
-            let member = member.clone();
-            return Some(self.wait(WaitReason::Unhealthy { member, problem }));
-        }
-        if self.record.phase != Phase::Done {
-            if let Some((member, problem)) = self.seen.unhealthy().next() {
-                return Some(self.wait(WaitReason::Unhealthy {
-                    member: member.clone(),
-                    problem,
-                }));
-            }
-            self.record.phase = Phase::AwaitingClusterVersion;
-            let expected = target.version.minor;
-            let differs = |(_, status): &(_, &etcd::cluster::Status)| {
-                status.cluster_version != Some(expected)
-            };
-            if let Some((member, status)) = self.seen.etcd.answers().find(differs) {
-                let found = status.cluster_version;
-                return Some(self.wait(WaitReason::ClusterVersion {
-                    member: member.clone(),
-                    found,
-                    expected,
-                }));
-            }
-            let DeepReads::Data(hashes) = &self.seen.deep_reads else {
-                return Some(self.observe(Needs::Data));
-            };
-            if let Some(step) = self.require_equal_hashes(hashes) {
-                return Some(step);
-            }
-        }
-        self.record.phase = Phase::Done;
-        self.record.current = None;
-        Some(Step::Done)
-    }
-
-    /// Requires a passed preflight, which expires until the first member has restarted. It is not repeated while the
-    /// snapshot runs. The rollback of an unfinished upgrade requires only a supported version step, because it must be
-    /// possible from every point.
-    fn require_preflight(&mut self) -> Option<Step> {
-        let is_valid = |at: Timestamp| {
-            self.record.touched || self.now.duration_since(at) <= self.want.limits.preflight_age
-        };
-        if self.record.cleared.is_some_and(is_valid) || self.is_snapshot_running() {
-            return None;
-        }
-        self.record.phase = Phase::Preflight;
-        let is_rollback = self.record.direction() == Direction::Downgrade;
-        let versions = (self.record.from.version, self.record.to.version);
-        // The template and some members have the old version, so the other members were upgraded manually. Treat that
-        // like an unfinished upgrade.
-        if is_rollback && self.seen.template.version == versions.1 && self.any_member_runs_target()
-        {
-            self.record.mixed.get_or_insert(versions);
-        }
-        if is_rollback && self.record.continues_unfinished_attempt() {
-            if let Err(step) = version::step(versions.0, versions.1) {
-                return Some(Step::Refuse(vec![Refusal::VersionStepUnsupported(step)]));
-            }
-        } else {
-            let request = preflight::PreflightRequest {
-                to: self.record.to.version,
-                config: None,
-                allowed_mixed: self
-                    .record
-                    .continues_unfinished_attempt()
-                    .then_some(versions),
-            };
-            let DeepReads::Preflight(reads) = &self.seen.deep_reads else {
-                let refusals = preflight::quick_refusals(&request, &self.seen.etcd);
-                return Some(if refusals.is_empty() {
-                    self.observe(Needs::Preflight)
-                } else {
-                    Step::Refuse(refusals)
-                });
-            };
-            let result = preflight::evaluate(&request, &self.seen.etcd, reads);
-            if wal_replay::forces_snapshot(&result.refusals, reads.forced_snapshots) {
-                return self
-                    .wait_if_paused()
-                    .or(Some(Step::Act(Act::ForceRaftSnapshot)));
-            }
-            if !result.refusals.is_empty() {
-                return self
-                    .await_end_of_previous_job(&result.refusals)
-                    .or(Some(Step::Refuse(result.refusals)));
-            }
-            if !result.unknowns.is_empty() {
-                return Some(self.wait(WaitReason::PreflightUnknown(result.unknowns)));
-            }
-        }
-        self.record.cleared = Some(self.now);
-        None
-    }
-
-    fn wait_if_paused(&mut self) -> Option<Step> {
-        self.want
-            .policy
-            .paused
-            .then(|| self.wait(WaitReason::Paused))
-    }
-
-    /// Requires one listed member per process, and no blocking alarm.
-    fn require_membership_and_no_alarm(&mut self) -> Option<Step> {
-        let expected = self.seen.processes.len();
-        match &self.seen.etcd.membership {
-            Answered::Unknown(why) => {
-                return Some(self.wait(WaitReason::MembershipUnknown(why.clone())));
-            }
-            Answered::Known(list) if list.len() != expected => {
-                return Some(self.wait(WaitReason::MembershipDiffers {
-                    listed: list.len(),
-                    expected,
-                }));
-            }
-            Answered::Known(_) => {}
-        }
-        let alarms = match &self.seen.etcd.alarms {
-            Answered::Unknown(why) => {
-                return Some(self.wait(WaitReason::AlarmsUnknown(why.clone())));
-            }
-            Answered::Known(alarms) => alarms,
-        };
-        if alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt) {
-            return Some(self.halt(Halt::Corrupt));
-        }
-        let blocks = |kind: AlarmKind| kind != AlarmKind::NoSpace || !self.tolerates_nospace();
-        let alarm = alarms
-            .iter()
-            .map(|alarm| alarm.kind)
-            .find(|kind| blocks(*kind))?;
-        Some(self.wait(WaitReason::AlarmActive(alarm)))
-    }
-
-    /// A rollback must remain possible under NOSPACE, and raising the quota requires a restart. In a half-finished
-    /// upgrade, a changed spec reaches the remaining members only together with the new version.
-    fn tolerates_nospace(&self) -> bool {
-        let record = &self.record;
-        record.direction() != Direction::Upgrade
-            || record.continues_unfinished_attempt()
-                && record.from.template != record.to.template
-                && self.any_member_runs_target()
-    }
-
-    /// Waits until all members are healthy, unless restarting the unhealthy member cannot cost the quorum.
-    fn require_healthy_members(&mut self) -> Option<Step> {
-        let (member, problem) = self.seen.unhealthy().next()?;
-        if self.can_restart_unhealthy(member, &problem) {
-            return self
-                .update_template()
-                .or_else(|| self.start_replacement(member));
-        }
-        Some(self.wait(WaitReason::Unhealthy {
-            member: member.clone(),
-            problem,
-        }))
-    }
-
-    fn require_leader(&mut self) -> Option<Step> {
-        self.seen
-            .etcd
-            .leader()
-            .is_none()
-            .then(|| self.wait(WaitReason::NoLeader))
     }
 
     /// Requests additional reads, or waits for the hash comparison that an earlier request has started.
     fn observe(&mut self, needs: Needs) -> Step {
-        let DeepReads::Comparing(progress) = &self.seen.deep_reads else {
+        let DeepReads::Comparing(progress) = &self.observed.deep_reads else {
             return Step::Observe(needs);
         };
+
         let retry = self.continued_wait(&needs, &format!("retrying: {progress}"));
         self.wait(retry.unwrap_or_else(|| WaitReason::Comparing(progress.clone())))
     }
@@ -414,69 +256,6 @@ impl Round<'_> {
         Step::Halt(halt)
     }
 
-    /// Returns a wait with its deadline. A wait keeps its start time as long as its reason has the same code.
-    fn wait(&mut self, why: WaitReason) -> Step {
-        let since = match (&self.record.waiting, &self.record.current) {
-            (_, Some(current)) if matches!(why, WaitReason::ComingUp { .. }) => {
-                let begun = self.record.begun.as_ref().map(|(_, at)| *at);
-                begun.map_or(current.since, |at| at.max(current.since))
-            }
-            (Some((code, since)), _) if code == why.code() => *since,
-            _ => self.now,
-        };
-        let deadline = if matches!(
-            why,
-            WaitReason::ComingUp { .. } | WaitReason::NotStarted { .. }
-        ) {
-            self.member_deadline(since)
-        } else if matches!(
-            why,
-            WaitReason::SnapshotTaking(_)
-                | WaitReason::SnapshotVerifying(_)
-                | WaitReason::Comparing(_)
-        ) {
-            self.snapshot_deadline(since)
-        } else if matches!(
-            why,
-            WaitReason::PreflightUnknown(_) | WaitReason::NotComparable(_)
-        ) {
-            since + self.want.limits.wait + self.seen.etcd.read_allowance()
-        } else {
-            since + self.want.limits.wait
-        };
-        // The task ahead of a queued snapshot has its own timeout.
-        let is_unbounded =
-            why.is_requested_pause() || matches!(why, WaitReason::SnapshotQueued { .. });
-        let deadline = (!is_unbounded).then_some(deadline);
-        let overdue = deadline.is_some_and(|deadline| self.now > deadline);
-        Step::Wait(Wait {
-            why,
-            since,
-            deadline,
-            overdue,
-        })
-    }
-
-    /// Returns when this snapshot or process was first observed running, and starts its timer if it is new.
-    fn running_since(&mut self, subject: String) -> Timestamp {
-        match &self.record.begun {
-            Some((timed, at)) if *timed == subject => *at,
-            Some(_) | None => self.record.begun.insert((subject, self.now)).1,
-        }
-    }
-
-    /// Returns the reason of the current wait if these reads retry the reads that it is about. The wait then keeps its
-    /// deadline, so that reads which never succeed become overdue.
-    fn continued_wait(&self, needs: &Needs, detail: &str) -> Option<WaitReason> {
-        let unknown = match needs {
-            Needs::Preflight => WaitReason::PreflightUnknown(vec![detail.to_owned()]),
-            Needs::Data | Needs::Member(_) => WaitReason::NotComparable(detail.to_owned()),
-            Needs::Nothing => return None,
-        };
-        let (code, _) = self.record.waiting.as_ref()?;
-        (code == unknown.code()).then_some(unknown)
-    }
-
     /// Updates the record's timer, wait and phase to match the step.
     fn record_step(&mut self, step: &Step) {
         let is_snapshot_requested =
@@ -487,6 +266,7 @@ impl Round<'_> {
         if self.record.current.is_none() {
             self.record.startup = Startup::default();
         }
+
         match step {
             Step::Wait(wait) => {
                 self.record.waiting = Some((wait.why.code().to_owned(), wait.since));
@@ -496,6 +276,7 @@ impl Round<'_> {
                 self.record.waiting = None;
             }
         }
+
         if let Step::Halt(halt) = step {
             self.record.phase = match halt {
                 Halt::PutBack { .. } => Phase::RolledBack,

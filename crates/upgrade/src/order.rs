@@ -1,5 +1,34 @@
-//! Selects the next member to restart. Members restart one at a time: a member that serves no client first, then the
-//! followers, then the leader.
+//! Selects the next member to restart.
+//!
+//! # Invariant
+//!
+//! A member that may be part of the quorum restarts only while all other members are healthy. A restart recreates the
+//! process from the template, and keeps the member's data.
+//!
+//! The invariant holds because of the order of `Round::RULES`. A restart is recorded as the *current replacement* before it
+//! is requested, and `replacement` blocks the later rules until that member is verified. `preconditions` then requires a
+//! complete member list, healthy members and a leader before a follower or the leader is selected. An unhealthy member
+//! cannot pass those checks, so `can_restart_unhealthy` decides whether its restart is safe.
+//!
+//! Two rules in `evictions` also restart members, but only those that crash-loop or cannot join the cluster.
+//!
+//! # Order
+//!
+//! 1. An outdated member that serves no client, if `can_restart_unhealthy` allows it. It never does during an upgrade.
+//! 2. The outdated followers, in descending name order.
+//! 3. The leader, after it has transferred leadership to an updated member, so that clients do not wait for an election
+//!    timeout and leadership moves only once.
+//!
+//! # Races
+//!
+//! Another member can fail, or leadership can move, after the observation. The engine therefore observes again before a
+//! restart, and acts only if that leads to the same step.
+//!
+//! The engine can crash between recording a restart and requesting it. If the member is still healthy on its previous
+//! template, the later rules check the cluster and select a member again.
+//!
+//! Kubernetes can recreate the selected member before the request arrives. A restart names the *incarnation*, which
+//! identifies the observed process, so the request does not stop the new process.
 
 use super::{
     Act, MemberPhase, MemberProblem, Phase, Replacement, Round, Startup, Step, WaitReason,
@@ -12,61 +41,64 @@ impl Round<'_> {
     /// In a same-version update, restarts an outdated member that serves no client. The new spec may be the fix for
     /// that member, and no preflight can pass while it is down.
     pub(super) fn restart_broken_member(&mut self) -> Option<Step> {
-        let is_corrupt = self.seen.etcd.has_alarm(AlarmKind::Corrupt);
-        if self.record.direction() != Direction::Same || self.want.policy.paused || is_corrupt {
+        let is_corrupt = self.observed.etcd.has_alarm(AlarmKind::Corrupt);
+        if self.record.direction() != Direction::Same || self.desired.policy.paused || is_corrupt {
             return None;
         }
-        let can_restart = |(member, problem): &(&MemberName, MemberProblem)| {
-            self.can_restart_unhealthy(member, problem)
-        };
-        let (member, _) = self.seen.unhealthy().find(can_restart)?;
+
+        let (member, _) = self
+            .observed
+            .unhealthy()
+            .find(|(member, problem)| self.can_restart_unhealthy(member, problem))?;
+
         self.record.phase = Phase::Rolling;
-        self.update_template()
-            .or_else(|| self.start_replacement(member))
+        self.restart_on_target(member)
     }
 
     /// Whether an unhealthy member is outdated and can restart without risk to the quorum.
     ///
-    /// A member that does not respond or is not ready may still vote, so all other members must be healthy. A
-    /// same-version update has two exceptions: a member that crash-loops or has not started certainly does not vote,
-    /// and a single-member cluster has no quorum to protect.
+    /// A member that does not respond or is not ready may still vote, so all other members must be healthy. A running
+    /// member with any other problem, such as lag or a missing leader, does not qualify.
     pub(super) fn can_restart_unhealthy(
         &self,
         member: &MemberName,
         problem: &MemberProblem,
     ) -> bool {
-        let is_down = match problem {
-            MemberProblem::Failing { .. } | MemberProblem::NotStarted(_) => true,
-            MemberProblem::Silent(_) | MemberProblem::NotReady(_) => false,
-            MemberProblem::Absent
-            | MemberProblem::Learner
-            | MemberProblem::NotListed
-            | MemberProblem::NoLeader
-            | MemberProblem::Behind(_)
-            | MemberProblem::OtherVersion(_)
-            | MemberProblem::NoWrites(_)
-            | MemberProblem::TargetChanged => return false,
-        };
-        let is_single = self.seen.processes.len() == 1;
-        let is_safe = match self.record.direction() {
+        let restart_may_help = problem.is_down() || problem.is_unresponsive();
+        if !restart_may_help || !self.observed.is_outdated(member, &self.record.to) {
+            return false;
+        }
+
+        match self.record.direction() {
+            // Only a healthy cluster is upgraded.
             Direction::Upgrade => false,
+            // The unfinished upgrade may be what has broken the member, so its rollback cannot wait for a recovery.
             Direction::Downgrade => {
                 self.record.continues_unfinished_attempt()
                     && self.are_others_healthy()
                     && self.is_storage_migrated()
             }
-            Direction::Same => is_down || is_single || self.are_others_healthy(),
-        };
-        is_safe && self.seen.is_outdated(member, &self.record.to)
+            // A member that is down certainly does not vote, and a single-member cluster has no quorum to protect.
+            Direction::Same => {
+                problem.is_down() || self.is_single_member() || self.are_others_healthy()
+            }
+        }
+    }
+
+    fn is_single_member(&self) -> bool {
+        self.observed.processes.len() == 1
     }
 
     /// Whether the member list has the expected size, the cluster has a leader, and at most one member is unhealthy.
     fn are_others_healthy(&self) -> bool {
-        let is_list_complete = match &self.seen.etcd.membership {
-            Answered::Known(list) => list.len() == self.seen.processes.len(),
+        let is_list_complete = match &self.observed.etcd.membership {
+            Answered::Known(list) => list.len() == self.observed.processes.len(),
             Answered::Unknown(_) => false,
         };
-        is_list_complete && self.seen.etcd.leader().is_some() && self.seen.unhealthy().count() <= 1
+
+        is_list_complete
+            && self.observed.etcd.leader().is_some()
+            && self.observed.unhealthy().count() <= 1
     }
 
     /// Applies `pause_after` and `hold_last`. Both exist to delay the change of the cluster version, so a same-version
@@ -76,12 +108,15 @@ impl Round<'_> {
         if self.record.direction() == Direction::Same {
             return None;
         }
-        let members = self.seen.processes.len();
+
+        let members = self.observed.processes.len();
         let replaced = members - self.members_on_other_version().count();
-        let limit = self.want.policy.pause_after;
+        let limit = self.desired.policy.pause_after;
         if limit.is_some_and(|limit| replaced >= limit) {
             return Some(self.wait(WaitReason::PausedAfter { replaced, members }));
         }
+
+        // The other members may still need a changed spec, so the hold waits only once they are all updated.
         let member = self.held_member()?.clone();
         if self.restart_candidates().next().is_some() {
             return None;
@@ -91,7 +126,7 @@ impl Round<'_> {
 
     pub(super) fn members_on_other_version(&self) -> impl Iterator<Item = &MemberName> {
         let target = &self.record.to;
-        self.seen
+        self.observed
             .outdated(target)
             .filter(|(_, version)| *version != target.version)
             .map(|(name, _)| name)
@@ -100,18 +135,20 @@ impl Round<'_> {
     /// Returns the last member on the old version if `hold_last` is set. A rollback holds no member, because the
     /// purpose of the hold is a simple rollback.
     fn held_member(&self) -> Option<&MemberName> {
-        if self.record.direction() != Direction::Upgrade {
+        if !self.desired.policy.hold_last || self.record.direction() != Direction::Upgrade {
             return None;
         }
-        let mut others = self.members_on_other_version();
-        let last = others.next().filter(|_| self.want.policy.hold_last)?;
-        others.next().is_none().then_some(last)
+
+        let mut on_old_version = self.members_on_other_version();
+        let member = on_old_version.next()?;
+        let is_last = on_old_version.next().is_none();
+        is_last.then_some(member)
     }
 
-    /// Returns the outdated members that are not held.
+    /// Returns the outdated members that are not held, in name order.
     fn restart_candidates(&self) -> impl Iterator<Item = &MemberName> {
         let held = self.held_member();
-        self.seen
+        self.observed
             .outdated(&self.record.to)
             .map(|(name, _)| name)
             .filter(move |name| Some(*name) != held)
@@ -120,33 +157,37 @@ impl Round<'_> {
     /// Sets the template to the target, so that a restarted member returns updated.
     pub(super) fn update_template(&mut self) -> Option<Step> {
         let target = &self.record.to;
-        (self.seen.template != *target).then_some(Step::Act(Act::SetTemplate(target.version)))
+        (self.observed.template != *target).then_some(Step::Act(Act::SetTemplate(target.version)))
     }
 
     /// Waits for the platform's preparations, which shorten a member's downtime.
     pub(super) fn await_preparation(&mut self) -> Option<Step> {
-        let what = self.seen.preparing.clone()?;
+        let what = self.observed.preparing.clone()?;
         Some(self.wait(WaitReason::Preparing(what)))
     }
 
     /// Restarts the outdated followers in descending name order.
     pub(super) fn restart_follower(&mut self) -> Option<Step> {
-        let leader = self.seen.etcd.leader();
+        let leader = self.observed.etcd.leader();
         let follower = self
             .restart_candidates()
-            .filter(|name| leader != Some(name));
-        let follower = follower.last()?.clone();
+            .filter(|name| leader != Some(name))
+            .last()?
+            .clone();
+
         self.start_replacement(&follower)
     }
 
     /// Transfers leadership to an updated member, after which the former leader restarts as a follower. The leader of a
     /// single-member cluster restarts directly.
     pub(super) fn restart_leader(&mut self) -> Option<Step> {
+        // `restart_follower` has found no candidate, so only the leader can be left.
         let leader = self.restart_candidates().next()?.clone();
-        if self.seen.processes.len() == 1 {
+        if self.is_single_member() {
             return self.start_replacement(&leader);
         }
-        let is_updated = |name: &MemberName| !self.seen.is_outdated(name, &self.record.to);
+
+        let is_updated = |name: &MemberName| !self.observed.is_outdated(name, &self.record.to);
         Some(match self.successor(&leader, is_updated) {
             Some(to) => Step::Act(Act::MoveLeader { from: leader, to }),
             None => self.wait(WaitReason::NoSuccessor),
@@ -160,13 +201,20 @@ impl Round<'_> {
         leader: &MemberName,
         is_eligible: impl Fn(&MemberName) -> bool,
     ) -> Option<MemberName> {
-        let others = self.seen.etcd.answers().map(|(name, _)| name);
+        let others = self.observed.etcd.answers().map(|(name, _)| name);
         let candidates = others.filter(|name| *name != leader && is_eligible(name));
         candidates.last().cloned()
     }
 
+    /// Restarts a member ahead of its turn. If the template is not the target yet, this step sets the template, and a later
+    /// decision restarts the member.
+    pub(super) fn restart_on_target(&mut self, member: &MemberName) -> Option<Step> {
+        self.update_template()
+            .or_else(|| self.start_replacement(member))
+    }
+
     /// Records the member as the current replacement and restarts it. Returns `None` if the member has no process.
-    pub(super) fn start_replacement(&mut self, member: &MemberName) -> Option<Step> {
+    fn start_replacement(&mut self, member: &MemberName) -> Option<Step> {
         let (Process::Running {
             incarnation,
             member_template,
@@ -180,25 +228,31 @@ impl Round<'_> {
             incarnation,
             member_template,
             ..
-        }) = &self.seen.processes[member]
+        }) = &self.observed.processes[member]
         else {
             return None;
         };
-        if matches!(
-            self.seen.problem(member),
-            Some(MemberProblem::Silent(_) | MemberProblem::NotReady(_))
-        ) {
+
+        // Without this note, `await_shutdown` would mistake the hung member for a member that is shutting down.
+        if self
+            .observed
+            .problem(member)
+            .is_some_and(|problem| problem.is_unresponsive())
+        {
             self.record.note_due_restart(member, *incarnation, self.now);
         }
-        let size = self
-            .seen
-            .etcd
-            .database_bytes()
-            .or(self.record.startup.database_bytes);
+
+        // The start timeout depends on the database size, which no peer can report while a single member restarts.
+        let database_bytes = if self.is_single_member() {
+            self.known_database_bytes()
+        } else {
+            None
+        };
         self.record.startup = Startup {
-            database_bytes: size.filter(|_| self.seen.processes.len() == 1),
+            database_bytes,
             applied: None,
         };
+
         self.record.touched = true;
         self.record
             .members
@@ -210,6 +264,7 @@ impl Round<'_> {
             since: self.now,
             failed: None,
         });
+
         Some(Step::Act(Act::Restart {
             member: member.clone(),
             incarnation: *incarnation,

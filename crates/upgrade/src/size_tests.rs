@@ -1,6 +1,6 @@
 //! Tests of the timeouts and waits for a large database.
 
-use crate::etcd::cluster::SnapshotWork;
+use crate::etcd::cluster::{Answered, SnapshotWork};
 use crate::tests::*;
 use crate::*;
 

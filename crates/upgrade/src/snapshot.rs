@@ -12,7 +12,7 @@ impl Round<'_> {
     /// Only an upgrade needs a snapshot. A rollback keeps the current data, and a same-version update does not change the
     /// data format.
     fn needs_snapshot(&self) -> bool {
-        self.want.snapshot
+        self.desired.snapshot
             && self.record.direction() == Direction::Upgrade
             && self.members_on_other_version().next().is_some()
     }
@@ -27,7 +27,7 @@ impl Round<'_> {
             SnapshotState::Asked { floor, at } => {
                 let (floor, at) = (*floor, *at);
                 // Time in the queue does not count toward the timeout.
-                let since = match self.seen.snapshot {
+                let since = match self.observed.snapshot {
                     SnapshotWork::Absent => at,
                     SnapshotWork::Queued(_) => self.now,
                     SnapshotWork::Taking
@@ -44,7 +44,7 @@ impl Round<'_> {
             }
             SnapshotState::Verified { at, .. } => {
                 let age = self.now.duration_since(*at);
-                let is_stale = !self.record.touched && age > self.want.limits.snapshot_age;
+                let is_stale = !self.record.touched && age > self.desired.limits.snapshot_age;
                 is_stale.then(|| self.request_snapshot())
             }
         }
@@ -55,20 +55,20 @@ impl Round<'_> {
         self.needs_snapshot()
             && matches!(self.record.snapshot.state, SnapshotState::Asked { at, .. } if self.now <= self.snapshot_deadline(at))
             && matches!(
-                self.seen.snapshot,
+                self.observed.snapshot,
                 SnapshotWork::Taking | SnapshotWork::Taken | SnapshotWork::Verifying
             )
     }
 
     /// The data is read twice: for the upload, and for the verification.
     pub(super) fn snapshot_deadline(&self, started: Timestamp) -> Timestamp {
-        started + self.want.limits.snapshot + 2 * self.seen.etcd.read_allowance()
+        started + self.desired.limits.snapshot + 2 * self.observed.etcd.read_allowance()
     }
 
     fn request_snapshot(&mut self) -> Step {
         self.record.phase = Phase::Snapshot;
         self.record.snapshot.tries += 1;
-        let floor = self.seen.etcd.revision();
+        let floor = self.observed.etcd.revision();
         self.record.snapshot.state = SnapshotState::Asked {
             floor,
             at: self.now,
@@ -78,7 +78,7 @@ impl Round<'_> {
 
     /// Repeats the request under the same name. The snapshot has not started, so it must contain the current revision.
     fn repeat_snapshot_request(&mut self, floor: i64) -> Step {
-        let floor = floor.max(self.seen.etcd.revision());
+        let floor = floor.max(self.observed.etcd.revision());
         if let SnapshotState::Asked {
             floor: recorded, ..
         } = &mut self.record.snapshot.state
@@ -90,11 +90,11 @@ impl Round<'_> {
 
     fn await_snapshot(&mut self, floor: i64, overdue: bool) -> Option<Step> {
         let name = self.record.snapshot_name();
-        if self.seen.snapshot_name != name {
+        if self.observed.snapshot_name != name {
             // The observation predates the request and describes another snapshot.
             return Some(self.repeat_snapshot_request(floor));
         }
-        match &self.seen.snapshot {
+        match &self.observed.snapshot {
             SnapshotWork::Verified {
                 revision, sha256, ..
             } if *revision >= floor => {
@@ -139,7 +139,7 @@ impl Round<'_> {
     /// Whether the failed snapshot was requested too recently for a retry. A request time in the future comes from
     /// another clock, and delays nothing.
     fn is_backing_off(&self) -> bool {
-        let (limits, snapshot) = (&self.want.limits, &self.record.snapshot);
+        let (limits, snapshot) = (&self.desired.limits, &self.record.snapshot);
         let SnapshotState::Asked { at, .. } = snapshot.state else {
             return false;
         };
@@ -158,7 +158,7 @@ impl Round<'_> {
         self.record.snapshot.failures += 1;
         self.record.snapshot.state = SnapshotState::Missing;
         let failures = self.record.snapshot.failures;
-        if failures >= self.want.limits.snapshot_failures {
+        if failures >= self.desired.limits.snapshot_failures {
             return self.halt(Halt::SnapshotFailed {
                 failures,
                 last: why,

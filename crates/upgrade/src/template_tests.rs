@@ -7,10 +7,10 @@
 
 use super::tests::*;
 use super::*;
-use crate::etcd::cluster::{Answer, Listed, Process, SnapshotWork};
+use crate::etcd::cluster::{AlarmKind, Answer, Answered, Listed, Process, SnapshotWork};
 use crate::etcd::member::MemberId;
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
-use crate::etcd::version::Version;
+use crate::etcd::version::{Direction, Version};
 use jiff::SignedDuration;
 
 fn of(version: Version, template: &str) -> MemberTemplate {

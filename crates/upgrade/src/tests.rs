@@ -12,12 +12,15 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 
 use super::*;
-use crate::etcd::cluster::{Hashes, Listed, Process, SnapshotWork, Switch, Verifier};
+use crate::etcd::cluster::{
+    AlarmKind, Answered, Hashes, Listed, Process, SnapshotWork, Switch, Verifier,
+};
 use crate::etcd::member::MemberId;
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::Version;
 pub(super) use crate::examples::*;
 use crate::problem::Diagnostic as _;
+use crate::refusal::Refusal;
 
 pub(super) fn step(want: &DesiredState, record: &Record, seen: &Observation) -> Step {
     decide(want, record, seen, NOW).step
