@@ -12,6 +12,8 @@ use super::target::TargetArgs;
 use crate::commands::output::Format;
 use crate::restore::data_dir::RestoreOptions;
 
+pub(super) const DEFAULT_CLUSTER_TOKEN: &str = "etcd-cluster";
+
 /// Restore a backup into the data directory of an etcd member.
 ///
 /// Verifies the newest full snapshot and the delta snapshots after it, and writes the database and WAL that etcd starts
@@ -50,7 +52,7 @@ pub struct Args {
     )]
     pub(super) initial_cluster: String,
     /// Token that distinguishes this cluster from others; use a new token for each restore.
-    #[arg(long, value_name = "TOKEN", default_value = "etcd-cluster")]
+    #[arg(long, value_name = "TOKEN", default_value = DEFAULT_CLUSTER_TOKEN)]
     pub(super) initial_cluster_token: String,
     /// Peer URLs of this member, as listed in --initial-cluster.
     #[arg(long, value_name = "LIST", default_value = "http://localhost:2380")]

@@ -10,7 +10,7 @@ use druid_util::lines::Lines;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::Args;
+use super::args::{Args, DEFAULT_CLUSTER_TOKEN};
 use crate::restore::data_dir::Restored;
 use crate::restore::database::Replayed;
 
@@ -76,14 +76,27 @@ fn warnings(args: &Args, replayed: &Replayed) -> Vec<String> {
         ));
     }
     if replayed.origin.is_some_and(Origin::is_repeatable) {
-        warnings.push(format!(
-            "backups cannot tell this restore from an earlier one of the same snapshot with the token {:?}, and would then \
-             not keep the abandoned writes; use a new --initial-cluster-token, or restore every member with the same \
-             --raft-index, such as the output of `date +%s000000`",
-            args.initial_cluster_token
-        ));
+        warnings.push(repeated_restore_warning(&args.initial_cluster_token));
     }
     warnings
+}
+
+/// Only the user knows whether a specified token is new, so the warning about such a token is conditional.
+fn repeated_restore_warning(token: &str) -> String {
+    const SET_RAFT_INDEX: &str =
+        "restore every member with the same --raft-index, such as the output of `date +%s000000`";
+
+    if token == DEFAULT_CLUSTER_TOKEN {
+        format!(
+            "backups cannot tell this restore from an earlier one of the same snapshot with the token {token:?}, and would \
+             then not keep the abandoned writes; use a new --initial-cluster-token, or {SET_RAFT_INDEX}"
+        )
+    } else {
+        format!(
+            "if the token {token:?} was used before, backups cannot tell this restore from an earlier one of the same \
+             snapshot, and would not keep the abandoned writes; in that case, {SET_RAFT_INDEX}"
+        )
+    }
 }
 
 impl Report {
@@ -211,6 +224,28 @@ impl Report {
             text.add(format_args!(
                 "To prevent that, restore every member with --bump-revision {amount} --mark-compacted."
             ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_cluster_token_is_advised_only_instead_of_the_default() {
+        for (token, is_advised) in [("etcd-cluster", true), ("restore-1", false)] {
+            let warning = repeated_restore_warning(token);
+
+            assert_eq!(
+                warning.contains("--initial-cluster-token"),
+                is_advised,
+                "{warning}"
+            );
+            assert!(
+                warning.contains(token) && warning.contains("--raft-index"),
+                "{warning}"
+            );
         }
     }
 }
