@@ -1,9 +1,10 @@
 //! Executes a member replacement in a loop: observe, get the next step from
 //! `druid_operator_core::ops_task::replacement`, and execute it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use druid_api::TaskResult;
+use druid_api::{ReplacementResult, TaskResult};
 use druid_etcd::compare;
 use druid_etcd::transport::call;
 use druid_etcd_format::call::Call;
@@ -13,13 +14,15 @@ use druid_operator_core::ops_task::replacement::{
 use druid_operator_core::ops_task::{ClaimRemoval, TaskFailure, TaskOutput};
 use druid_upgrade::etcd::cluster::{AlarmKind, ClusterState};
 use druid_upgrade::etcd::hashkv::reuse_period;
-use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member::{MemberId, MemberName};
 use druid_upgrade::etcd::size::{MAX_ALLOWANCE, read_allowance};
 use kube::api::DeleteParams;
+use thiserror::Error;
 use tokio::time::Instant;
 
 use super::runner::{Operation, Outcome, TaskContext, run};
 use crate::etcds::{Cluster, ReplacementSurvey};
+use crate::request::ApiError;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum time for which a comparison of the data stays valid.
@@ -31,7 +34,7 @@ const EXECUTION_GRACE: Duration = Duration::from_mins(1);
 
 /// Runs one attempt, resuming from the task's status.
 pub(super) async fn attempt(task: &TaskContext, member: &str) -> Result<TaskOutput, TaskFailure> {
-    let mut work = Work {
+    let mut operation = ReplacementAttempt {
         task,
         member,
         cluster: task.cluster(),
@@ -44,36 +47,53 @@ pub(super) async fn attempt(task: &TaskContext, member: &str) -> Result<TaskOutp
         awaited: "the members to respond".to_owned(),
         allowance: Duration::ZERO,
     };
-    run(&mut work).await
+    run(&mut operation).await
 }
 
-struct Work<'a> {
+/// What one operator process keeps between the steps of a replacement.
+struct ReplacementAttempt<'a> {
     task: &'a TaskContext,
     member: &'a str,
     cluster: Cluster,
     claim_removal: ClaimRemoval,
     /// The result as it is reported. Decisions use the stored result instead.
     result: TaskResult,
-    /// The last comparison, and when it expires.
-    comparison: Option<(Instant, Comparison)>,
+    comparison: Option<CachedComparison>,
+    /// What the last step has waited for, which a timeout reports.
     awaited: String,
     /// The task's deadline includes [`MAX_ALLOWANCE`], of which only this much may be used.
     allowance: Duration,
 }
 
-impl Operation for Work<'_> {
+/// Comparing reads the entire databases, so consecutive steps share one result.
+struct CachedComparison {
+    result: Comparison,
+    expires: Instant,
+}
+
+/// Why a step could not be executed.
+#[derive(Debug, Error)]
+enum StepError {
+    #[error("{0} has no address")]
+    NoAddress(MemberName),
+    #[error(transparent)]
+    Etcd(#[from] druid_etcd::Error),
+    #[error(transparent)]
+    Kubernetes(#[from] ApiError),
+    /// The clients for a comparison could not be set up.
+    #[error(transparent)]
+    HashRouting(TaskFailure),
+}
+
+impl Operation for ReplacementAttempt<'_> {
     const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
     async fn step(&mut self) -> Result<Outcome, TaskFailure> {
         let step = Box::pin(self.advance()).await?;
-        let output = |it| {
-            let mut result = Box::new(self.result.clone());
-            result.replacement = Some(Box::new(it));
-            TaskOutput::Done(replacement_summary(&result), result)
-        };
+
         Ok(match step {
-            Step::Finished(result) => Outcome::Finished(output(result)),
-            Step::Defer(result) => Outcome::Blocked(EXECUTION_GRACE, Ok(output(result))),
+            Step::Finished(result) => Outcome::Finished(self.output(result)),
+            Step::Defer(result) => Outcome::Blocked(EXECUTION_GRACE, Ok(self.output(result))),
             Step::Compare(_) => Outcome::Read,
             Step::Pin(_)
             | Step::MoveLeader { .. }
@@ -99,7 +119,7 @@ impl Operation for Work<'_> {
     }
 }
 
-impl Work<'_> {
+impl ReplacementAttempt<'_> {
     /// The members are hashed before and after the replacement, and the new member receives the database.
     fn check_deadline(&mut self, etcd: &ClusterState) -> Result<(), TaskFailure> {
         let bytes = etcd
@@ -107,6 +127,8 @@ impl Work<'_> {
             .unwrap_or_default()
             .saturating_mul(etcd.members.len() as u64);
         self.allowance = self.allowance.max(2 * read_allowance(bytes));
+
+        // The task's deadline allows for the largest database. Only the allowance for this database applies.
         if Instant::now() + MAX_ALLOWANCE > self.task.deadline + self.allowance {
             return Err(self.failure(ReplacementBlocker::TimedOut(self.awaited.clone())));
         }
@@ -115,25 +137,28 @@ impl Work<'_> {
 
     /// Observes once, and returns the last step that it has executed.
     async fn advance(&mut self) -> Result<Step, TaskFailure> {
+        // Only IDs that the API server has stored count as pinned, because the next operator process must see the same.
         let task = self.cluster.running_task(&self.task.attempt.owner).await?;
         let pinned = task.result().replacement;
+
         let survey = Box::pin(
             self.cluster
                 .survey_for_replacement(self.member, task.created),
         )
         .await?;
-        let mut survey = survey.map_err(|it| self.failure(it))?;
+        let mut survey = survey.map_err(|blocker| self.failure(blocker))?;
         self.check_deadline(&survey.etcd)?;
         self.comparison
-            .take_if(|(until, _)| Instant::now() > *until);
+            .take_if(|cached| Instant::now() > cached.expires);
+
         loop {
-            let step = decide(&ReplacementInputs {
-                seen: &survey.seen,
+            let decision = decide(&ReplacementInputs {
+                observed: &survey.observed,
                 pinned: pinned.as_deref(),
-                comparison: self.comparison.as_ref().map(|it| &it.1),
+                comparison: self.comparison.as_ref().map(|cached| &cached.result),
                 claim_removal: self.claim_removal,
             });
-            let step = step.map_err(|it| self.failure(it))?;
+            let step = decision.map_err(|blocker| self.failure(blocker))?;
             if !matches!(step, Step::Wait(_) | Step::Defer(_)) {
                 tracing::info!(
                     etcd = self.task.attempt.sidecar.etcd,
@@ -141,31 +166,27 @@ impl Work<'_> {
                     "{step}"
                 );
             }
+
             let executed = Box::pin(self.execute(&step, &survey)).await;
-            executed.map_err(|why| TaskFailure::ReplacementStep {
+            executed.map_err(|error| TaskFailure::ReplacementStep {
                 step: step.to_string(),
-                why,
+                why: error.to_string(),
             })?;
             self.report(step.to_string());
+
+            // After a removal, the old pod's sidecar tries to rejoin. Another observation would give it the time to do so
+            // in every round, so the deletion is decided from the same observation.
             let Step::Remove { id, .. } = step else {
                 return Ok(step);
             };
-            survey.seen.note_removed(id);
+            survey.observed.note_removed(id);
         }
     }
 
-    async fn execute(&mut self, step: &Step, survey: &ReplacementSurvey) -> Result<(), String> {
+    async fn execute(&mut self, step: &Step, survey: &ReplacementSurvey) -> Result<(), StepError> {
         match step {
-            Step::Compare(compared) => {
-                let mut members = survey.members.clone();
-                members.retain(|(name, _)| compared.contains_key(name));
-                let routed = self.cluster.route_hashes(&mut members, &survey.etcd);
-                routed.await.map_err(|it| it.to_string())?;
-                let (started, progress) =
-                    (Instant::now(), |it| self.report(format!("{step}: {it}")));
-                let hashes = compare::hashes(&members, &survey.etcd, None, &progress).await;
-                let ttl = reuse_period(&hashes, started.elapsed()).max(COMPARISON_TTL);
-                self.comparison = Some((Instant::now() + ttl, Comparison::of(compared, hashes)));
+            Step::Compare(members) => {
+                self.comparison = Some(self.compare_data(step, members, survey).await?);
             }
             // The status may get the first value at any moment, so a later value must not replace it.
             Step::Pin(pinned) => {
@@ -177,20 +198,18 @@ impl Work<'_> {
             Step::Remove { id, through } => send(survey, through, Call::RemoveMember(*id)).await?,
             Step::Delete { pod, claim } => {
                 if *pod {
-                    let deleted = self
-                        .cluster
-                        .delete_replaced_pod(survey, DeleteParams::default());
-                    deleted.await.map_err(|it| it.to_string())?;
+                    let gracefully = DeleteParams::default();
+                    self.cluster.delete_replaced_pod(survey, gracefully).await?;
                 }
                 if *claim {
-                    let deleted = self.cluster.delete_replaced_claim(survey);
-                    deleted.await.map_err(|it| it.to_string())?;
+                    self.cluster.delete_replaced_claim(survey).await?;
                 }
             }
             Step::ForceDeletePod => {
                 let immediately = DeleteParams::default().grace_period(0);
-                let deleted = self.cluster.delete_replaced_pod(survey, immediately);
-                deleted.await.map_err(|it| it.to_string())?;
+                self.cluster
+                    .delete_replaced_pod(survey, immediately)
+                    .await?;
             }
             Step::Disarm { id, through } => {
                 send(survey, through, Call::DisarmCorrupt(*id)).await?;
@@ -207,10 +226,43 @@ impl Work<'_> {
         Ok(())
     }
 
+    async fn compare_data(
+        &self,
+        step: &Step,
+        members: &BTreeMap<MemberName, MemberId>,
+        survey: &ReplacementSurvey,
+    ) -> Result<CachedComparison, StepError> {
+        let mut clients = survey.members.clone();
+        clients.retain(|(name, _)| members.contains_key(name));
+        self.cluster
+            .route_hashes(&mut clients, &survey.etcd)
+            .await
+            .map_err(StepError::HashRouting)?;
+
+        let started = Instant::now();
+        let report_progress = |progress| self.report(format!("{step}: {progress}"));
+        let hashes = compare::hashes(&clients, &survey.etcd, None, &report_progress).await;
+
+        let ttl = reuse_period(&hashes, started.elapsed()).max(COMPARISON_TTL);
+        Ok(CachedComparison {
+            result: Comparison::from_hashes(members, hashes),
+            expires: Instant::now() + ttl,
+        })
+    }
+
+    fn output(&self, replacement: ReplacementResult) -> TaskOutput {
+        let result = TaskResult {
+            replacement: Some(Box::new(replacement)),
+            ..self.result.clone()
+        };
+        TaskOutput::Done(replacement_summary(&result), Box::new(result))
+    }
+
     fn report(&self, step: String) {
         self.task.report(step, &self.result);
     }
 
+    /// Nothing is changed before the member is pinned, so until then a blocker rejects the task instead of failing it.
     fn failure(&self, blocker: ReplacementBlocker) -> TaskFailure {
         match self.result.replacement {
             None => TaskFailure::ReplacementRefused(blocker),
@@ -221,10 +273,10 @@ impl Work<'_> {
 
 /// Returns how long the attempt retries after this failure.
 fn grace(failure: &TaskFailure) -> Duration {
-    if matches!(failure, TaskFailure::ReplacementRefused(it) if it.may_clear()) {
+    if matches!(failure, TaskFailure::ReplacementRefused(blocker) if blocker.may_clear()) {
         ADMISSION_GRACE
     } else if failure.is_transient()
-        || matches!(failure, TaskFailure::ReplacementFailed(it) if it.may_clear())
+        || matches!(failure, TaskFailure::ReplacementFailed(blocker) if blocker.may_clear())
     {
         EXECUTION_GRACE
     } else {
@@ -236,10 +288,11 @@ async fn send(
     survey: &ReplacementSurvey,
     member: &MemberName,
     request: Call,
-) -> Result<(), String> {
-    let found = survey.members.iter().find(|(name, _)| name == member);
-    let (_, client) = found.ok_or_else(|| format!("{member} has no address"))?;
+) -> Result<(), StepError> {
+    let Some((_, client)) = survey.members.iter().find(|(name, _)| name == member) else {
+        return Err(StepError::NoAddress(member.clone()));
+    };
     call(client, request, CALL_TIMEOUT)
         .await
-        .map_err(|it| it.to_string())
+        .map_err(StepError::Etcd)
 }

@@ -3,6 +3,8 @@
 
 use std::collections::HashMap;
 
+use druid_upgrade::etcd::member::MemberId;
+
 use super::tests::{claim, observed, peer, pod};
 use super::*;
 
@@ -292,7 +294,7 @@ impl State {
             ..ReplacementResult::default()
         });
         let inputs = ReplacementInputs {
-            seen: &seen,
+            observed: &seen,
             pinned: pinned.as_ref(),
             comparison: None,
             claim_removal: if self.may_delete_claims {
@@ -451,7 +453,7 @@ fn search_finds_broken_decisions() {
     };
     let without_claim_pin: Decide = |inputs| {
         let pinned = inputs.pinned.map(|it| ReplacementResult {
-            old_claim_uid: inputs.seen.claim.as_ref().map(|it| it.uid.clone()),
+            old_claim_uid: inputs.observed.claim.as_ref().map(|it| it.uid.clone()),
             ..it.clone()
         });
         decide(&ReplacementInputs {

@@ -11,8 +11,11 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 /// After the grace period, a running kubelet removes a pod within this time.
 const TERMINATION_MARGIN: SignedDuration = SignedDuration::from_secs(10);
 
-/// One observation. It must be read in the order `peers`, `pod`, `claim`: if the old PVC still exists afterwards, then
-/// neither the listed member nor a scheduled pod can be the replacement.
+/// One observation, which must be read in the order `peers`, `pod`, `claim`.
+///
+/// The new PVC, pod and member can appear between two reads. If the PVC were read first, the observation could combine the
+/// old PVC with the new member, and the task would remove that member. If the old PVC still exists at the last read, then
+/// neither the listed member nor a scheduled pod can be on the new volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
     /// The member to replace.
@@ -42,13 +45,14 @@ pub struct Peer {
     /// The name, also of a member that has never started.
     pub name: MemberName,
     pub learner: bool,
-    /// Whether this Etcd's configuration lists the member.
+    /// Whether this Etcd's configuration lists the member, as its own or as one of the Etcd that it has joined.
     pub is_configured: bool,
     pub health: Health,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Health {
+    /// The member does not respond, for this reason.
     Silent(String),
     /// The member responds, but is a learner, has no leader, or its pod is not ready.
     Unready,
@@ -119,28 +123,30 @@ impl Peer {
 
 impl Health {
     /// Judges the member `id`. etcd's `/readyz` is ignored, because a CORRUPT alarm fails it on every member.
-    pub fn of(id: MemberId, answer: Option<&Answer>, is_pod_ready: bool) -> Self {
-        match answer {
-            None => Self::Silent("it has no address".to_owned()),
-            Some(Answer::Silent(why)) => Self::Silent(why.clone()),
-            Some(Answer::Status(it)) if it.id != id => {
-                Self::Silent(format!("member {} responds at its address", it.id))
-            }
-            Some(Answer::Status(it))
-                if it.learner || it.leader == MemberId::NONE || !is_pod_ready =>
-            {
-                Self::Unready
-            }
-            Some(Answer::Status(it)) if it.leader == id => Self::Leader,
-            Some(Answer::Status(_)) => Self::Follower,
+    pub fn from_answer(id: MemberId, answer: Option<&Answer>, is_pod_ready: bool) -> Self {
+        let status = match answer {
+            None => return Self::Silent("it has no address".to_owned()),
+            Some(Answer::Silent(why)) => return Self::Silent(why.clone()),
+            Some(Answer::Status(status)) => status,
+        };
+
+        if status.id != id {
+            Self::Silent(format!("member {} responds at its address", status.id))
+        } else if status.learner || status.leader == MemberId::NONE || !is_pod_ready {
+            Self::Unready
+        } else if status.leader == id {
+            Self::Leader
+        } else {
+            Self::Follower
         }
     }
 }
 
 impl MemberPod {
-    pub fn of(pod: &Pod, now: Timestamp) -> Self {
+    pub fn from_pod(pod: &Pod, now: Timestamp) -> Self {
         let metadata = &pod.metadata;
         let is_scheduled = pod.spec.as_ref().is_some_and(|it| it.node_name.is_some());
+
         // Without a grace period, only a finalizer keeps the pod.
         let awaits_kubelet = metadata.deletion_grace_period_seconds != Some(0);
         let phase = match &metadata.deletion_timestamp {
@@ -151,6 +157,7 @@ impl MemberPod {
             None if is_scheduled => PodPhase::Scheduled,
             None => PodPhase::Unscheduled,
         };
+
         Self {
             name: metadata.name.clone().unwrap_or_default(),
             uid: metadata.uid.clone().unwrap_or_default(),
@@ -160,7 +167,7 @@ impl MemberPod {
 }
 
 impl MemberClaim {
-    pub fn of(claim: &PersistentVolumeClaim, task_created: Timestamp) -> Self {
+    pub fn from_claim(claim: &PersistentVolumeClaim, task_created: Timestamp) -> Self {
         let metadata = &claim.metadata;
         let created = metadata.creation_timestamp.as_ref();
         Self {
@@ -173,7 +180,7 @@ impl MemberClaim {
 }
 
 impl Comparison {
-    pub fn of(members: &BTreeMap<MemberName, MemberId>, hashes: Hashes) -> Self {
+    pub fn from_hashes(members: &BTreeMap<MemberName, MemberId>, hashes: Hashes) -> Self {
         let compared: BTreeSet<_> = members.values().copied().collect();
         let agreeing = match hashes {
             Hashes::Equal { .. } => Answered::Known(compared.clone()),
@@ -182,12 +189,8 @@ impl Comparison {
                 for (name, hash) in hashes {
                     groups.entry(hash).or_default().extend(members.get(&name));
                 }
-                Answered::Known(
-                    groups
-                        .into_values()
-                        .max_by_key(BTreeSet::len)
-                        .unwrap_or_default(),
-                )
+                let largest = groups.into_values().max_by_key(BTreeSet::len);
+                Answered::Known(largest.unwrap_or_default())
             }
             Hashes::Unknown(why) => Answered::Unknown(why),
         };
@@ -197,17 +200,26 @@ impl Comparison {
 
 impl VersionLimit {
     /// `template` is the version of new pods, and `others` are the members that stay.
-    pub fn of(template: Version, others: &[&Status], is_held: bool) -> Option<Self> {
-        let excludes = |it: &&Status| !can_join(template, it.version) && it.downgrade.is_none();
-        if !others.iter().all(excludes) {
-            None
-        } else if others
+    pub fn from_versions(template: Version, others: &[&Status], is_held: bool) -> Option<Self> {
+        // The cluster version is that of the oldest member, so one member that is old enough keeps the cluster open to
+        // new pods. So does a downgrade.
+        let new_pod_can_join = others
             .iter()
-            .any(|it| it.cluster_version > Some(template.minor))
-        {
+            .any(|other| can_join(template, other.version) || other.downgrade.is_some());
+        if new_pod_can_join {
+            return None;
+        }
+
+        let has_cluster_version_risen = others
+            .iter()
+            .filter_map(|other| other.cluster_version)
+            .any(|cluster_version| cluster_version > template.minor);
+        if has_cluster_version_risen {
             Some(Self::Exceeded)
+        } else if is_held {
+            Some(Self::Held(template.minor))
         } else {
-            is_held.then_some(Self::Held(template.minor))
+            None
         }
     }
 }

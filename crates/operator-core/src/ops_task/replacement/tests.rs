@@ -1,6 +1,10 @@
 //! Tests the rules that the model does not reach. The replaced member is `m-0`.
 
+use std::collections::BTreeMap;
+
+use druid_api::names;
 use druid_upgrade::etcd::cluster::Hashes;
+use druid_upgrade::etcd::member::{MemberId, MemberName};
 use serde_json::{Value, json};
 
 use super::*;
@@ -49,7 +53,7 @@ pub(super) fn comparison(members: &BTreeMap<MemberName, MemberId>, diverged: &[u
     let hashes = members
         .iter()
         .map(|(name, id)| (name.clone(), diverged.contains(&id.0).into()));
-    Comparison::of(
+    Comparison::from_hashes(
         members,
         Hashes::Different {
             revision: 1,
@@ -77,7 +81,7 @@ fn cluster(members: &str) -> Observed {
 
 fn step(seen: &Observed, pinned: Option<&ReplacementResult>, diverged: &[u64]) -> Decision {
     let inputs = ReplacementInputs {
-        seen,
+        observed: seen,
         pinned,
         comparison: None,
         claim_removal: ClaimRemoval::Automatic,
@@ -207,7 +211,8 @@ fn only_a_hold_keeps_the_last_old_member_from_being_replaced() {
         let mut status = etcd.answers().next().unwrap().1.clone();
         status.cluster_version = cluster_version.parse().ok();
         let mut seen = cluster("dLf");
-        seen.version_limit = VersionLimit::of(template.parse().unwrap(), &[&status], is_held);
+        seen.version_limit =
+            VersionLimit::from_versions(template.parse().unwrap(), &[&status], is_held);
         let found = format!("{:?}", step(&seen, None, &[]));
         assert!(found.starts_with(expected), "{template}: {found}");
         let last = step(&seen, Some(&pinned("gone")), &[]);

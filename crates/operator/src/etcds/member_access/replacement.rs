@@ -35,7 +35,7 @@ type Clients = Vec<(MemberName, MemberClient)>;
 
 /// An observation, with the clients and objects to act on.
 pub(crate) struct ReplacementSurvey {
-    pub(crate) seen: Observed,
+    pub(crate) observed: Observed,
     pub(crate) members: Clients,
     pub(crate) etcd: ClusterState,
     pod: Option<Pod>,
@@ -50,7 +50,8 @@ impl Cluster {
             .map_err(|error| failed(&error))?
             .as_ref()
             .map(Task::of);
-        let is_running = |it: &Task| it.uid == owner.uid && !it.deleting && it.is_in_progress();
+        let is_running =
+            |task: &Task| task.uid == owner.uid && !task.deleting && task.is_in_progress();
         found.filter(is_running).ok_or_else(|| TaskFailure::Object {
             what: format!("reading EtcdOpsTask {}", owner.name),
             why: "the task is no longer in progress".to_owned(),
@@ -65,17 +66,13 @@ impl Cluster {
     ) -> Result<Result<ReplacementSurvey, ReplacementBlocker>, TaskFailure> {
         let object = self.etcd().await?;
         let (spec, objects) = self.objects(&object).await?;
-        let Some(ordinal) =
-            (0..spec.replicas).find(|it| spec.pod(*it) == name || spec.member(*it) == name)
-        else {
-            let pods = (0..spec.replicas).map(|it| spec.pod(it)).collect();
-            let name = name.to_owned();
-            return Ok(Err(ReplacementBlocker::NoSuchMember { name, pods }));
+
+        let ordinal = match replaceable_ordinal(&spec, name) {
+            Ok(ordinal) => ordinal,
+            Err(blocker) => return Ok(Err(blocker)),
         };
-        let (member, pod) = (MemberName(spec.member(ordinal)), spec.pod(ordinal));
-        if spec.replicas == 1 && spec.source.is_empty() {
-            return Ok(Err(ReplacementBlocker::OnlyMember(member)));
-        }
+        let member = MemberName(spec.member(ordinal));
+        let pod = spec.pod(ordinal);
         let no_set =
             || TaskFailure::PodsUnknown(format!("Etcd {} has no StatefulSet", self.key.name));
         let claim = objects.claim_of(&pod).ok_or_else(no_set)?;
@@ -83,34 +80,36 @@ impl Cluster {
         let (mut members, mut etcd) = Box::pin(self.reach(&spec, &objects, false)).await?;
         let membership = Box::pin(self.membership_without(&member, &spec, &members, &etcd)).await;
         let (peers, alarms) = match membership {
-            Ok((listed, alarms)) => {
+            Answered::Known((listed, alarms)) => {
                 Box::pin(self.add_foreign_members(&spec, &listed, &mut members, &mut etcd)).await;
                 let peers = listed.iter().map(|it| peer(it, &spec, &objects, &etcd));
                 (Answered::Known(peers.collect()), alarms)
             }
-            Err(why) => (Answered::Unknown(why), Vec::new()),
+            Answered::Unknown(why) => (Answered::Unknown(why), Vec::new()),
         };
+
         let pod = with_timeout("get the pod", self.pod_api().get_opt(&pod)).await;
         let pod = pod.map_err(|error| failed(&error))?;
         let claim = self.apis.claim(&self.key.namespace, &claim).await;
         let claim = claim.map_err(|error| failed(&error))?;
 
-        let corrupt = alarms.iter().filter(|it| it.kind == AlarmKind::Corrupt);
-        let others = etcd.answers().filter(|it| *it.0 != member);
-        let others: Vec<_> = others.map(|it| it.1).collect();
-        let is_held = spec.upgrade.hold_last || spec.upgrade.paused;
+        let corrupt = alarms
+            .iter()
+            .filter(|alarm| alarm.kind == AlarmKind::Corrupt);
         let version_limit = template_version(&object, &objects)
-            .and_then(|it| VersionLimit::of(it, &others, is_held));
-        let seen = Observed {
+            .and_then(|template| version_limit(template, &member, &spec, &etcd));
+        let observed = Observed {
             member,
             peers,
-            corrupt: corrupt.map(|it| it.member).collect(),
-            pod: pod.as_ref().map(|it| MemberPod::of(it, now())),
-            claim: claim.as_ref().map(|it| MemberClaim::of(it, task_created)),
+            corrupt: corrupt.map(|alarm| alarm.member).collect(),
+            pod: pod.as_ref().map(|pod| MemberPod::from_pod(pod, now())),
+            claim: claim
+                .as_ref()
+                .map(|claim| MemberClaim::from_claim(claim, task_created)),
             version_limit,
         };
         Ok(Ok(ReplacementSurvey {
-            seen,
+            observed,
             members,
             etcd,
             pod,
@@ -125,27 +124,34 @@ impl Cluster {
         spec: &Spec,
         members: &Clients,
         etcd: &ClusterState,
-    ) -> Result<Membership, String> {
-        let voters = etcd
+    ) -> Answered<Membership> {
+        let other_voters: BTreeSet<_> = etcd
             .answers()
-            .filter(|(name, it)| *name != excluded && !it.learner);
-        let voters: BTreeSet<_> = voters.map(|it| it.0).collect();
-        let own = members.iter().filter(|it| voters.contains(&it.0));
-        let mut clients: Vec<_> = own.map(|it| it.1.clone()).collect();
+            .filter(|(name, status)| *name != excluded && !status.learner)
+            .map(|(name, _)| name)
+            .collect();
+        let mut clients: Vec<_> = members
+            .iter()
+            .filter(|(name, _)| other_voters.contains(name))
+            .map(|(_, client)| client.clone())
+            .collect();
+
+        // During a move, all other voters may belong to the Etcd that this one has joined.
         if clients.is_empty() && !spec.source.is_empty() {
             clients = self.clients_at(spec, &spec.source.client_endpoints).await;
         }
+
         let mut why = match &etcd.membership {
             Answered::Unknown(why) => why.clone(),
             Answered::Known(_) => "none of them responds".to_owned(),
         };
         for client in &clients {
             match call(client, Call::Membership, CALL_TIMEOUT).await {
-                Ok(membership) => return Ok(membership),
+                Ok(membership) => return Answered::Known(membership),
                 Err(error) => why = error.to_string(),
             }
         }
-        Err(why)
+        Answered::Unknown(why)
     }
 
     /// Queries the members of another Etcd at their client URLs, because they count for quorum.
@@ -174,6 +180,7 @@ impl Cluster {
                 last
             });
         }
+
         for (name, client, answer) in join_all(queries).await.into_iter().flatten() {
             members.push((name.clone(), client));
             etcd.members.insert(name, answer);
@@ -181,33 +188,46 @@ impl Cluster {
     }
 
     async fn clients_at(&self, spec: &Spec, urls: &[String]) -> Vec<MemberClient> {
-        let tls = client_tls(&self.apis, spec).await;
-        let client =
-            |url: &String| Client::new(url.parse().ok()?, tls.as_ref().ok()?.as_ref()).ok();
-        urls.iter().filter_map(client).map(Into::into).collect()
+        let Ok(tls) = client_tls(&self.apis, spec).await else {
+            return Vec::new();
+        };
+        urls.iter()
+            .filter_map(|url| Client::new(url.parse().ok()?, tls.as_ref()).ok())
+            .map(Into::into)
+            .collect()
     }
 
     fn pod_api(&self) -> Api<Pod> {
         Api::namespaced(self.apis.client.clone(), &self.key.namespace)
     }
 
-    /// Deletes the observed pod. An unscheduled pod must be unchanged, because it may since have got the new volume.
+    /// Deletes the observed pod, but no successor with the same name.
     pub(crate) async fn delete_replaced_pod(
         &self,
         survey: &ReplacementSurvey,
         params: DeleteParams,
     ) -> Result<(), ApiError> {
-        let Some((pod, seen)) = survey.pod.as_ref().zip(survey.seen.pod.as_ref()) else {
+        let Some((pod, observed)) = survey.pod.as_ref().zip(survey.observed.pod.as_ref()) else {
             return Ok(());
+        };
+
+        // Since the observation, an unscheduled pod may have got the new volume and become the new member. Its UID would be
+        // the same, so the deletion also requires that the pod is unchanged.
+        let resource_version = if observed.phase == PodPhase::Unscheduled {
+            pod.resource_version()
+        } else {
+            None
         };
         let params = params.preconditions(Preconditions {
             uid: pod.uid(),
-            resource_version: pod
-                .resource_version()
-                .filter(|_| seen.phase == PodPhase::Unscheduled),
+            resource_version,
         });
-        let deleted =
-            with_timeout("delete the pod", self.pod_api().delete(&seen.name, &params)).await;
+
+        let deleted = with_timeout(
+            "delete the pod",
+            self.pod_api().delete(&observed.name, &params),
+        )
+        .await;
         ignore_not_found(deleted.map(drop))
     }
 
@@ -222,11 +242,45 @@ impl Cluster {
     }
 }
 
+/// Returns the ordinal of the member with this pod name or member name, unless it has the only copy of the data.
+fn replaceable_ordinal(spec: &Spec, name: &str) -> Result<u16, ReplacementBlocker> {
+    let has_name = |ordinal: &u16| spec.pod(*ordinal) == name || spec.member(*ordinal) == name;
+    let Some(ordinal) = (0..spec.replicas).find(has_name) else {
+        return Err(ReplacementBlocker::NoSuchMember {
+            name: name.to_owned(),
+            pods: (0..spec.replicas)
+                .map(|ordinal| spec.pod(ordinal))
+                .collect(),
+        });
+    };
+
+    if spec.replicas == 1 && spec.source.is_empty() {
+        let member = MemberName(spec.member(ordinal));
+        return Err(ReplacementBlocker::OnlyMember(member));
+    }
+    Ok(ordinal)
+}
+
+fn version_limit(
+    template: Version,
+    replaced: &MemberName,
+    spec: &Spec,
+    etcd: &ClusterState,
+) -> Option<VersionLimit> {
+    let others: Vec<_> = etcd
+        .answers()
+        .filter(|(name, _)| *name != replaced)
+        .map(|(_, status)| status)
+        .collect();
+    let is_held = spec.upgrade.hold_last || spec.upgrade.paused;
+    VersionLimit::from_versions(template, &others, is_held)
+}
+
 /// Returns the ordinal of one of this Etcd's members. etcd lists a member that has never started without a name.
 fn ordinal(member: &Member, spec: &Spec) -> Option<u16> {
-    (0..spec.replicas).find(|it| match member.name.0.as_str() {
-        "" => spec.has_peer_url(*it, &member.peer_urls),
-        name => spec.member(*it) == name,
+    (0..spec.replicas).find(|ordinal| match member.name.0.as_str() {
+        "" => spec.has_peer_url(*ordinal, &member.peer_urls),
+        name => spec.member(*ordinal) == name,
     })
 }
 
@@ -237,13 +291,18 @@ fn peer(member: &Member, spec: &Spec, objects: &ClusterObjects, etcd: &ClusterSt
         None if member.name.0.is_empty() => MemberName(member.id.to_string()),
         None => member.name.clone(),
     };
-    let is_pod_ready =
-        ordinal.is_none_or(|it| objects.pods.get(&spec.pod(it)).is_some_and(is_serving));
+
+    let is_pod_ready = match ordinal {
+        Some(ordinal) => objects.pods.get(&spec.pod(ordinal)).is_some_and(is_serving),
+        // The pods of another Etcd are not observed.
+        None => true,
+    };
+
     Peer {
         id: member.id,
         learner: member.learner,
         is_configured: ordinal.is_some() || spec.source.members().any(|it| it.name == name.0),
-        health: Health::of(member.id, etcd.members.get(&name), is_pod_ready),
+        health: Health::from_answer(member.id, etcd.members.get(&name), is_pod_ready),
         name,
     }
 }
