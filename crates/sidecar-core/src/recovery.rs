@@ -3,8 +3,14 @@
 //! The operator writes an [`Instruction`] to an annotation of the member Lease. The sidecar follows it before etcd
 //! starts, and writes a [`Report`] to a second annotation. Both annotations survive a restart of their writer.
 //!
-//! The sidecar also records started and completed orders on the volume ([`Memory`]). An order therefore takes effect
-//! once per volume: a pod restart does not repeat it, but a new volume does ([`Instruction::follow`]).
+//! # Invariant
+//!
+//! An order takes effect once per task and volume: a pod restart does not repeat it, but a new volume does. An order that
+//! has started to create a cluster is completed, even if the operator revokes it.
+//!
+//! The invariant holds because the sidecar keeps a record ([`Memory`]) on the volume that the order changes. It records the
+//! start of an order that creates a cluster before it replaces any data, and the completion of an order before etcd
+//! serves. [`Instruction::follow`] compares each instruction with that record.
 
 pub mod final_delta;
 pub mod lineage;
@@ -27,18 +33,20 @@ pub const INSTRUCTION: &str = "druid.gardener.cloud/recovery";
 /// The Lease annotation that contains the [`Report`].
 pub const REPORT: &str = "druid.gardener.cloud/recovery-report";
 
-/// What a member must do before etcd starts.
+/// What a member must do before etcd starts. The member whose order creates a cluster is the *seed*.
+///
+/// The names of the variants are a stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
     /// Keep etcd stopped, change nothing, and report the state of the local data.
     Hold,
-    /// Continue with the local data as a single-member cluster.
+    /// Continue with the local data as a single-member cluster, with the same cluster ID and without a revision bump.
     Alone,
     /// Move the data aside, and restore the latest backup as a single-member cluster.
     Restore,
     /// Move the data aside, and join the cluster as a learner as soon as the cluster responds.
     Join,
-    /// Like [`Self::Alone`], but bump the revision once the whole WAL is applied.
+    /// Like [`Self::Alone`], but bump the revision once the whole WAL is applied. The cluster gets a new ID.
     Fork,
     /// Back up the local data, move it aside, and restore the point in the [`SeedPlan`] as a single-member cluster.
     Rewind,
@@ -85,12 +93,12 @@ pub struct Instruction {
     pub plan: Option<SeedPlan>,
     /// What the seed was selected without. Only the operator reads this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unused: Option<Box<Unused>>,
+    pub unused: Option<Box<UnusedCopies>>,
 }
 
 /// The copies of the data that may have writes which the seed lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unused {
+pub struct UnusedCopies {
     /// The members that `allowDataLoss` has skipped. Their PVCs are kept.
     pub skipped: Vec<MemberName>,
     /// A description of each volume and backup.
@@ -104,7 +112,7 @@ pub struct Memory {
     pub task: String,
     pub order: Order,
     /// Whether the order was started and is not known to be complete.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(rename = "begun", default, skip_serializing_if = "std::ops::Not::not")]
     pub begun: bool,
 }
 
@@ -183,7 +191,7 @@ pub struct Report {
 /// An instruction or a record on the volume cannot be parsed.
 #[derive(Debug, Error)]
 #[error("invalid recovery instruction ({0}); remove the annotation, or create a new task")]
-pub struct Unreadable(#[from] serde_json::Error);
+pub struct InvalidInstruction(#[from] serde_json::Error);
 
 impl Instruction {
     pub fn new(task: &str, order: Order) -> Self {
@@ -213,7 +221,7 @@ impl Instruction {
     ///
     /// # Errors
     /// Fails if the text is not a valid instruction.
-    pub fn parse(text: &str) -> Result<Self, Unreadable> {
+    pub fn parse(text: &str) -> Result<Self, InvalidInstruction> {
         Ok(serde_json::from_str(text)?)
     }
 
@@ -238,7 +246,7 @@ impl Instruction {
     ///
     /// # Errors
     /// Fails if the annotation cannot be parsed.
-    pub fn of(lease: &Value) -> Result<Option<Self>, Unreadable> {
+    pub fn of(lease: &Value) -> Result<Option<Self>, InvalidInstruction> {
         let text = annotation(lease, INSTRUCTION);
         text.map(Self::parse).transpose()
     }
@@ -249,26 +257,35 @@ impl Instruction {
     /// Fails if the annotation cannot be parsed.
     pub fn in_annotations(
         annotations: Option<&BTreeMap<String, String>>,
-    ) -> Result<Option<Self>, Unreadable> {
+    ) -> Result<Option<Self>, InvalidInstruction> {
         let text = annotations.and_then(|it| it.get(INSTRUCTION));
         text.map(|it| Self::parse(it)).transpose()
     }
 
     /// Decides how to respond to this instruction, given the record on the volume.
-    ///
-    /// A hold does not apply to a member that has completed an order of the same task. It also does not stop an
-    /// interrupted order, because that order has left the data in an unknown state.
-    pub fn follow(&self, memory: Option<&Memory>) -> InstructionAction {
-        let same_task = memory.filter(|it| it.task == self.task);
-        match (same_task, self.order) {
-            (Some(memory), Order::Hold) if memory.begun => InstructionAction::End(memory.order),
-            (Some(_), Order::Hold) => InstructionAction::Done,
-            (Some(memory), order) if memory.order == order && memory.begun => {
-                InstructionAction::End(order)
-            }
-            (Some(memory), order) if memory.order == order => InstructionAction::Done,
-            (None, Order::Hold) => InstructionAction::Hold,
-            (_, order) => InstructionAction::Execute(order),
+    pub fn follow(&self, record: Option<&Memory>) -> InstructionAction {
+        let is_hold = self.order == Order::Hold;
+
+        // The record of another task does not affect this one.
+        let Some(record) = record.filter(|record| record.task == self.task) else {
+            return if is_hold {
+                InstructionAction::Hold
+            } else {
+                InstructionAction::Execute(self.order)
+            };
+        };
+
+        let is_new_order = !is_hold && self.order != record.order;
+        if is_new_order {
+            return InstructionAction::Execute(self.order);
+        }
+
+        // The instruction is the recorded order, or a hold that has come too late to revoke it. A completed order stands.
+        // An interrupted order must be completed, because it has left the data in an unknown state.
+        if record.begun {
+            InstructionAction::End(record.order)
+        } else {
+            InstructionAction::Done
         }
     }
 
@@ -309,7 +326,7 @@ impl Memory {
     ///
     /// # Errors
     /// Fails if the text is not a valid record.
-    pub fn parse(text: &str) -> Result<Self, Unreadable> {
+    pub fn parse(text: &str) -> Result<Self, InvalidInstruction> {
         Ok(serde_json::from_str(text)?)
     }
 
@@ -337,9 +354,13 @@ impl Report {
     }
 
     /// Returns whether this report belongs to `instruction`.
+    ///
+    /// A revocation is a hold too. `revokes` is compared so that a delayed report for the first hold cannot pass as proof
+    /// that the revoked order has not started.
     pub fn answers(&self, instruction: &Instruction) -> bool {
-        (&self.task, self.order, self.revokes)
-            == (&instruction.task, instruction.order, instruction.revokes)
+        self.task == instruction.task
+            && self.order == instruction.order
+            && self.revokes == instruction.revokes
     }
 
     /// Returns the merge patch that writes this report, conditional on the resource version of `lease`.
@@ -348,9 +369,11 @@ impl Report {
     /// operator would never clean up such a late report.
     pub fn patch(&self, lease: &Value) -> Option<Value> {
         let instruction = Instruction::of(lease).ok()??;
-        if !self.answers(&instruction) || Self::of(lease).as_ref() == Some(self) {
+        let is_written = Self::of(lease).as_ref() == Some(self);
+        if is_written || !self.answers(&instruction) {
             return None;
         }
+
         let text = serde_json::to_string(self).unwrap_or_default();
         let version = lease.pointer("/metadata/resourceVersion");
         Some(json!({"metadata": {"resourceVersion": version, "annotations": {REPORT: text}}}))
@@ -364,12 +387,13 @@ impl MemberData {
             let why = format!("member {} is a learner", raft_state.member);
             return Self::Broken { why };
         }
+
         Self::Data {
             cluster: raft_state.cluster.to_string(),
             term: raft_state.last.term,
             index: raft_state.last.index,
             revision,
-            recovered_by: recovered_by.filter(|it| it.order.creates_cluster()),
+            recovered_by: recovered_by.filter(|record| record.order.creates_cluster()),
         }
     }
 }
@@ -526,9 +550,9 @@ mod tests {
 
     #[test]
     fn volume_record_of_an_older_version_is_readable() {
-        let memory = Instruction::new("t", Order::Restore).begin(Order::Restore);
-        assert_eq!(Memory::parse(&memory.to_text()).unwrap(), memory);
-        let done = memory.done();
+        let record = Instruction::new("t", Order::Restore).begin(Order::Restore);
+        assert_eq!(Memory::parse(&record.to_text()).unwrap(), record);
+        let done = record.done();
         let text = r#"{"task":"t","order":"Restore","pod":"p"}"#;
         assert_eq!(Memory::parse(text).unwrap(), done);
         assert_eq!(done.to_text(), r#"{"task":"t","order":"Restore"}"#);

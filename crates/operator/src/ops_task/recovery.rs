@@ -17,7 +17,7 @@ use druid_sidecar_core::relay::SidecarRequest;
 use druid_upgrade::etcd::cluster::Hashes;
 use druid_upgrade::etcd::member::MemberName;
 use jiff::Timestamp;
-use scope::{Observed, Scope};
+use scope::{Scope, ScopeObservation};
 
 use super::restore;
 use super::runner::{Operation, Outcome, TaskContext, run};
@@ -34,12 +34,15 @@ pub(super) async fn attempt(
     task: &TaskContext,
     mut recovery: Recovery,
 ) -> Result<TaskOutput, TaskFailure> {
-    let (apis, sidecar) = (&task.apis, &task.attempt.sidecar);
+    let apis = &task.apis;
+    let sidecar = &task.attempt.sidecar;
+
     recovery.claim_removal = apis.claim_removal(&sidecar.namespace).await;
     if let Some(restore) = &mut recovery.restore {
         restore.task = task.attempt.confirmation.as_ref().map(|it| it.fingerprint);
     }
-    let mut work = Work {
+
+    let mut operation = RecoveryAttempt {
         task,
         recovery,
         scope: Scope::recorded(
@@ -54,10 +57,11 @@ pub(super) async fn attempt(
         phase: None,
         hashes: None,
     };
-    run(&mut work).await
+    run(&mut operation).await
 }
 
-struct Work<'a> {
+/// What one operator process keeps between the steps of a recovery. See [`RecoveryInputs`] for the fields.
+struct RecoveryAttempt<'a> {
     task: &'a TaskContext,
     recovery: Recovery,
     scope: Scope,
@@ -65,11 +69,18 @@ struct Work<'a> {
     other_backup: Backup,
     ran: BTreeSet<MemberName>,
     /// `None` until the first decision.
-    phase: Option<(Phase, Timestamp)>,
+    phase: Option<PhaseStart>,
     hashes: Option<Hashes>,
 }
 
-impl Operation for Work<'_> {
+/// When this process first observed a phase.
+#[derive(Clone, Copy)]
+struct PhaseStart {
+    phase: Phase,
+    since: Timestamp,
+}
+
+impl Operation for RecoveryAttempt<'_> {
     const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
     async fn step(&mut self) -> Result<Outcome, TaskFailure> {
@@ -79,12 +90,15 @@ impl Operation for Work<'_> {
             what: format!("reading EtcdOpsTask {}", owner.name),
             why: "the task no longer exists".to_owned(),
         })?;
+
         let observed = Box::pin(self.observe(&result)).await?;
         let cluster = observed.cluster(&owner.uid, &result);
         if self.phase.is_none() {
             self.start(&cluster)?;
         }
         self.ran.extend(cluster.running().cloned());
+
+        // A comparison serves one decision, so that an inconclusive one is repeated.
         let hashes = self.hashes.take();
         let since = self.since(cluster.phase());
         let next = self.recovery.next(&RecoveryInputs {
@@ -96,28 +110,11 @@ impl Operation for Work<'_> {
             ran: &self.ran,
             hashes: hashes.as_ref(),
         })?;
-        let deferred = self
-            .deferred_test()
-            .filter(|_| next == RecoveryStep::VerifyBackup);
-        let is_waiting = deferred.is_some() || matches!(next, RecoveryStep::Wait(_));
-        let mut progress = Progress {
-            step: deferred.map_or_else(
-                || next.to_string(),
-                |why| format!("{next}; retrying, because {why}"),
-            ),
-            // This keeps the stored result, which may be newer than the one that this step has read.
-            result: TaskResult::default(),
-        };
-        if let RecoveryStep::Record(result) = &next {
-            progress.result = result.as_ref().clone();
-        }
-        self.task.reporter.progress(progress);
+        self.report(&next);
+
         if next == RecoveryStep::Finished {
             let output = TaskOutput::Done(recovery_summary(&result), Box::new(result));
             return Ok(Outcome::Finished(output));
-        }
-        if !is_waiting {
-            tracing::info!(etcd = self.task.attempt.sidecar.etcd, "{next}");
         }
         Box::pin(self.act(next, &cluster)).await
     }
@@ -131,7 +128,33 @@ impl Operation for Work<'_> {
     }
 }
 
-impl Work<'_> {
+impl RecoveryAttempt<'_> {
+    /// Reports a step for the task's status. Waits and retries are not logged, because every poll repeats them.
+    fn report(&self, next: &RecoveryStep) {
+        let retry_cause = if *next == RecoveryStep::VerifyBackup {
+            self.deferred_test()
+        } else {
+            None
+        };
+        let step = match retry_cause {
+            Some(why) => format!("{next}; retrying, because {why}"),
+            None => next.to_string(),
+        };
+
+        let result = if let RecoveryStep::Record(result) = next {
+            result.as_ref().clone()
+        } else {
+            // An empty result keeps the stored one, which may be newer than the one that this step has read.
+            TaskResult::default()
+        };
+        self.task.reporter.progress(Progress { step, result });
+
+        let is_action = !matches!(next, RecoveryStep::Wait(_) | RecoveryStep::Finished);
+        if is_action && retry_cause.is_none() {
+            tracing::info!(etcd = self.task.attempt.sidecar.etcd, "{next}");
+        }
+    }
+
     /// Returns why the last test restore could not start.
     fn deferred_test(&self) -> Option<&str> {
         match (&self.backup, &self.other_backup) {
@@ -140,7 +163,7 @@ impl Work<'_> {
         }
     }
 
-    async fn observe(&mut self, result: &TaskResult) -> Result<Observed, TaskFailure> {
+    async fn observe(&mut self, result: &TaskResult) -> Result<ScopeObservation, TaskFailure> {
         let task = &self.task.attempt.owner.uid;
         self.scope.read().await?;
         self.scope.own.existing()?;
@@ -149,6 +172,7 @@ impl Work<'_> {
                 self.task.attempt.sidecar.etcd.clone(),
             ));
         }
+
         let is_admission = result.recovered_from.is_none() && !self.scope.is_instructed(task);
         let timeout = if self.phase.is_none() {
             self.scope.discover(&self.task.apis, is_admission).await?;
@@ -156,8 +180,9 @@ impl Work<'_> {
         } else {
             READ_TIMEOUT
         };
+
         let mut observed = self.scope.observe(task, timeout).await;
-        if let Some(other) = self.scope.other.as_ref().filter(|_| is_admission) {
+        if is_admission && let Some(other) = &self.scope.other {
             observed.joined.rival = other.cluster.recovery_other_than(task).await?;
         }
         Ok(observed)
@@ -170,6 +195,7 @@ impl Work<'_> {
                 self.task.attempt.sidecar.etcd.clone(),
             ));
         }
+
         self.backup = Backup::initial(self.task.attempt.store, cluster);
         self.other_backup = Backup::initial(self.scope.other.is_some(), cluster);
         Ok(())
@@ -177,14 +203,15 @@ impl Work<'_> {
 
     /// Returns the time at which this process first observed `phase`.
     fn since(&mut self, phase: Phase) -> Timestamp {
-        match self.phase {
-            Some((before, since)) if before == phase => since,
-            Some(_) | None => {
-                let now = now();
-                self.phase = Some((phase, now));
-                now
-            }
+        if let Some(start) = self.phase
+            && start.phase == phase
+        {
+            return start.since;
         }
+
+        let since = now();
+        self.phase = Some(PhaseStart { phase, since });
+        since
     }
 
     async fn act(
@@ -199,29 +226,13 @@ impl Work<'_> {
                     return Ok(Outcome::Waiting);
                 }
             }
-            RecoveryStep::Instruct(all) => self.scope.instruct(&all).await?,
-            RecoveryStep::Delete(all) => {
-                for what in &all {
-                    self.scope.delete(what, cluster.joined).await?;
+            RecoveryStep::Instruct(instructions) => self.scope.instruct(&instructions).await?,
+            RecoveryStep::Delete(deletions) => {
+                for deletion in &deletions {
+                    self.scope.delete(deletion, cluster.joined).await?;
                 }
             }
-            RecoveryStep::Compare => {
-                let mut members = Vec::new();
-                for handle in self.scope.handles() {
-                    let Some(found) = &handle.found else { continue };
-                    let mut own = found.members.clone();
-                    handle.cluster.route_hashes(&mut own, cluster.etcd).await?;
-                    members.extend(own);
-                }
-                members.retain(|(name, _)| {
-                    cluster.resources.contains_key(name) && !cluster.cannot_join(name)
-                });
-                let progress = |it| {
-                    let step = format!("{}: {it}", RecoveryStep::Compare);
-                    self.task.report(step, &TaskResult::default());
-                };
-                self.hashes = Some(compare::hashes(&members, cluster.etcd, None, &progress).await);
-            }
+            RecoveryStep::Compare => self.hashes = Some(self.compare_hashes(cluster).await?),
             // The reconcile loop writes the reported result to the status, where a later step reads it.
             RecoveryStep::Record(_) | RecoveryStep::Wait(_) => return Ok(Outcome::Waiting),
             RecoveryStep::Finished => {}
@@ -229,13 +240,38 @@ impl Work<'_> {
         Ok(Outcome::Acted)
     }
 
+    /// Compares the data of the members of the recovered cluster.
+    async fn compare_hashes(&self, cluster: &RecoveryCluster<'_>) -> Result<Hashes, TaskFailure> {
+        let mut members = Vec::new();
+        for handle in self.scope.handles() {
+            let Some(found) = &handle.found else { continue };
+            let mut clients = found.members.clone();
+            handle
+                .cluster
+                .route_hashes(&mut clients, cluster.etcd)
+                .await?;
+            members.extend(clients);
+        }
+        members
+            .retain(|(name, _)| cluster.resources.contains_key(name) && !cluster.cannot_join(name));
+
+        let report_progress = |progress| {
+            let step = format!("{}: {progress}", RecoveryStep::Compare);
+            self.task.report(step, &TaskResult::default());
+        };
+        Ok(compare::hashes(&members, cluster.etcd, None, &report_progress).await)
+    }
+
+    /// Tests the latest backups of both Etcds or, for a restore task, its target.
     async fn verify_backups(&mut self, serves: bool) -> Result<(), TaskFailure> {
         let Some(wanted) = &self.recovery.restore else {
             let own = Box::pin(self.test_restore(&self.task.attempt.sidecar, &self.backup));
             let (own, other) = tokio::join!(own, Box::pin(self.test_other_backup()));
-            (self.backup, self.other_backup) = (own, other);
+            self.backup = own;
+            self.other_backup = other;
             return Ok(());
         };
+
         let admission = restore::Admission {
             task: self.task,
             found: self.scope.own.existing()?,
@@ -255,15 +291,12 @@ impl Work<'_> {
 
     async fn test_other_backup(&self) -> Backup {
         let before = &self.other_backup;
-        let Some(other) = self.scope.other.as_ref().filter(|_| before.is_pending()) else {
-            return before.clone();
+        let other = match &self.scope.other {
+            Some(other) if before.is_pending() => &other.key,
+            Some(_) | None => return before.clone(),
         };
-        match self
-            .task
-            .apis
-            .etcd(&other.key.namespace, &other.key.name)
-            .await
-        {
+
+        match self.task.apis.etcd(&other.namespace, &other.name).await {
             Ok(EtcdLookup::Found(etcd)) if etcd.store => {
                 self.test_restore(&etcd.sidecar, before).await
             }
@@ -274,19 +307,22 @@ impl Work<'_> {
     }
 
     /// Requests a test restore from each sidecar of an Etcd in turn, until one succeeds.
-    async fn test_restore(&self, of: &Sidecar, before: &Backup) -> Backup {
+    async fn test_restore(&self, etcd: &Sidecar, before: &Backup) -> Backup {
         if !before.is_pending() {
             return before.clone();
         }
-        let all = match self.task.sidecars_of(of).await {
-            Ok(all) => all,
+
+        let sidecars = match self.task.sidecars_of(etcd).await {
+            Ok(sidecars) => sidecars,
             Err(problem) => return before.deferred(problem.to_string()),
         };
+
         let mut best = before.deferred(format!(
             "no backup-restore container of Etcd {} is running",
-            of.etcd
+            etcd.etcd
         ));
-        for (pod, sidecar) in all.into_iter().filter_map(|(pod, it)| Some((pod, it?))) {
+        for (pod, sidecar) in sidecars {
+            let Some(sidecar) = sidecar else { continue };
             let answer = sidecar.request(
                 SidecarRequest::Restorable,
                 TEST_RESTORE_TIMEOUT.unsigned_abs(),

@@ -29,20 +29,22 @@ pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bo
     if !scope.is_instructed(&task.uid) {
         return finish_cleanup(apis, object, task, &scope).await;
     }
+
     let observed = scope.observe(&task.uid, READ_TIMEOUT).await;
     let observed = observed.cluster(&task.uid, &result);
     let next = wind_up(&observed, apis.claim_removal(&task.namespace).await);
     tracing::info!(name = task.name, etcd, "recovery cleanup: {next}");
+
     match next {
-        WindUp::Instruct(all) => scope.instruct(&all).await?,
-        WindUp::Delete(what) => scope.delete(&what, observed.joined).await?,
+        WindUp::Instruct(instructions) => scope.instruct(&instructions).await?,
+        WindUp::Delete(deletion) => scope.delete(&deletion, observed.joined).await?,
         WindUp::Record(result) => {
             let status = task.recorded(*result);
             apis.write_status(object, &status)
                 .await
                 .map_err(|error| failed(&error))?;
         }
-        WindUp::Wait(what) => report_cleanup(apis, object, task, Some(&what)).await?,
+        WindUp::Wait(awaited) => report_cleanup(apis, object, task, Some(&awaited)).await?,
         WindUp::Done => return finish_cleanup(apis, object, task, &scope).await,
     }
     Ok(false)
@@ -63,6 +65,8 @@ async fn report_cleanup(
     }
 }
 
+/// Cleans up the Leases that [`wind_up`] does not see, because their members are no longer in the spec. Returns whether
+/// the cleanup is complete.
 async fn finish_cleanup(
     apis: &Apis,
     object: &Object,
@@ -71,7 +75,7 @@ async fn finish_cleanup(
 ) -> Result<bool, TaskFailure> {
     for namespace in scope.namespaces() {
         let api: Api<Lease> = Api::namespaced(apis.client.clone(), namespace);
-        for lease in blocked_members(&api, task).await? {
+        for lease in blocking_leases(&api, task).await? {
             // Only the seed's next pod can report whether a new cluster exists.
             if scope.is_hibernated() {
                 report_cleanup(
@@ -83,30 +87,37 @@ async fn finish_cleanup(
                 .await?;
                 return Ok(false);
             }
+
             // The instruction of a former member would take effect after a later scale-out.
-            let removal = Instruction::patch(None, lease.metadata.resource_version.as_deref());
-            let (name, params, patch) = (
-                lease.name_any(),
-                PatchParams::default(),
-                Patch::Merge(&removal),
-            );
-            with_timeout("change a Lease", api.patch(&name, &params, &patch))
-                .await
-                .map_err(|error| failed(&error))?;
+            remove_instruction(&api, &lease).await?;
         }
     }
+
     report_cleanup(apis, object, task, None).await?;
     Ok(true)
 }
 
+async fn remove_instruction(api: &Api<Lease>, lease: &Lease) -> Result<(), TaskFailure> {
+    let name = lease.name_any();
+    let params = PatchParams::default();
+    let version = lease.metadata.resource_version.as_deref();
+    let removal = Patch::Merge(Instruction::patch(None, version));
+
+    with_timeout("change a Lease", api.patch(&name, &params, &removal))
+        .await
+        .map_err(|error| failed(&error))?;
+    Ok(())
+}
+
 /// Returns the Leases that have a hold or seed instruction of the task.
-async fn blocked_members(api: &Api<Lease>, task: &Task) -> Result<Vec<Lease>, TaskFailure> {
+async fn blocking_leases(api: &Api<Lease>, task: &Task) -> Result<Vec<Lease>, TaskFailure> {
     let leases = with_timeout("list the Leases", api.list(&ListParams::default())).await;
     let mut leases = leases.map_err(|error| failed(&error))?.items;
     leases.retain(|lease| {
-        let objects = MemberResources::of(None, None, Some(lease));
-        let order = objects.instruction_of(&task.uid).map(|it| it.order);
-        order.is_some_and(|it| it == Order::Hold || it.creates_cluster())
+        let member = MemberResources::of(None, None, Some(lease));
+        member.instruction_of(&task.uid).is_some_and(|instruction| {
+            instruction.order == Order::Hold || instruction.order.creates_cluster()
+        })
     });
     Ok(leases)
 }

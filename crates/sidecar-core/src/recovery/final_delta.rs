@@ -12,41 +12,56 @@ use jiff::Timestamp;
 /// The delta is held in memory.
 const MAX_BYTES: usize = 32 << 20;
 
+/// Ends a scan of the database. The cause does not matter, because the caller always falls back to a full snapshot.
+struct NeedsFullSnapshot;
+
 /// Encodes the revisions after `stored`. Returns `None` if they are compacted, unreadable or too large, in which case
 /// only a full snapshot can store them.
 pub fn encode<S: ReadAt + Copy>(database: S, stored: Revision, time: Timestamp) -> Option<Vec<u8>> {
-    compaction_revision(database)
-        .ok()
-        .filter(|it| *it <= stored)?;
-    let mut reader = Reader::open::<()>(database).ok()?;
-    let mut ttls = BTreeMap::new();
-    let leases = reader.rows(bucket::LEASE, |row| {
-        let lease = Lease::decode(row.value).map_err(drop)?;
-        ttls.insert(lease.id, lease.ttl);
-        Ok::<_, ()>(())
+    if compaction_revision(database).ok()? > stored {
+        return None;
+    }
+    let mut reader = Reader::open::<NeedsFullSnapshot>(database).ok()?;
+
+    let mut lease_ttls = BTreeMap::new();
+    let lease_scan = reader.rows(bucket::LEASE, |row| {
+        let lease = Lease::decode(row.value).map_err(|_| NeedsFullSnapshot)?;
+        lease_ttls.insert(lease.id, lease.ttl);
+        Ok::<_, NeedsFullSnapshot>(())
     });
-    leases.ok()?;
-    let (mut encoder, mut delta) = (Encoder::new(), Vec::new());
-    let events = reader.rows(bucket::KEY, |row| {
-        let at = RowKey::parse(row.key).ok_or(())?;
-        if at.main() <= stored {
+    lease_scan.ok()?;
+
+    let mut encoder = Encoder::new();
+    let mut delta = Vec::new();
+    let key_scan = reader.rows(bucket::KEY, |row| {
+        let row_key = RowKey::parse(row.key).ok_or(NeedsFullSnapshot)?;
+        let revision = row_key.main();
+        if revision <= stored {
             return Ok(());
         }
-        if delta.len() > MAX_BYTES || (delta.is_empty() && at.main() != stored.next()) {
-            return Err(());
+
+        let starts_with_gap = delta.is_empty() && revision != stored.next();
+        if starts_with_gap || delta.len() > MAX_BYTES {
+            return Err(NeedsFullSnapshot);
         }
-        let record = KeyValue::decode(row.value).map_err(drop)?;
+
         // No event reproduces the empty row of a revision bump.
+        let record = KeyValue::decode(row.value).map_err(|_| NeedsFullSnapshot)?;
         if record.key.is_empty() {
-            return Err(());
+            return Err(NeedsFullSnapshot);
         }
+
+        let ttl = lease_ttls.get(&record.lease).copied();
         let event = Event {
             time,
-            ..event(at, &record, ttls.get(&record.lease).copied())
+            ..event(row_key, &record, ttl)
         };
-        encoder.push(&event, &mut delta).map_err(drop)
+        encoder
+            .push(&event, &mut delta)
+            .map_err(|_| NeedsFullSnapshot)
     });
-    events.ok()?;
+    key_scan.ok()?;
+
     encoder.finish(&mut delta).ok()?;
     Some(delta)
 }

@@ -1,4 +1,7 @@
 //! Relates the data of a stopped member to the backup store, so that a recovery never chooses by revision alone.
+//!
+//! [`Lineage::Behind`] lets the backup replace the member's data, so it requires evidence that both have one history. The
+//! content of the member's last revision decides. The cluster ID decides only if the content cannot be compared.
 
 use druid_backup_core::history::{Fingerprint, History, object_covering};
 use druid_backup_core::listing::{Listing, Object};
@@ -16,7 +19,7 @@ pub fn own_timeline(
     cluster: Option<ClusterId>,
 ) -> Result<TimelineId, SelectError> {
     let mut own = timelines.active();
-    own.retain(|it| is_written_by(it, writer, cluster));
+    own.retain(|timeline| is_written_by(timeline, writer, cluster));
     match own[..] {
         [only] => Ok(only.id),
         _ => timelines.default_for(writer),
@@ -24,7 +27,7 @@ pub fn own_timeline(
 }
 
 fn is_written_by(timeline: &Timeline, writer: Option<&str>, cluster: Option<ClusterId>) -> bool {
-    cluster.is_some_and(|it| timeline.cluster() == Some(&it.to_string()))
+    cluster.is_some_and(|id| timeline.cluster() == Some(&id.to_string()))
         && !timeline.has_other_writer(writer)
 }
 
@@ -36,58 +39,98 @@ pub fn compare<E>(
     mut read: impl FnMut(&Object, Revision) -> Result<Option<Fingerprint>, E>,
 ) -> Result<Lineage, E> {
     let unknown = |why| Ok(Lineage::Unknown { why });
+
     let timelines = listing.timelines();
     let listing = match own_timeline(timelines, writer, local.cluster) {
         Ok(own) => listing.on(own),
         Err(error) => return unknown(error.to_string()),
     };
     let timeline = listing.timeline();
-    if timeline.last() <= Some(local.reached) {
+
+    let is_store_ahead = timeline.last().is_some_and(|last| last > local.reached);
+    if !is_store_ahead {
         return Ok(Lineage::Current);
     }
-    let is_own = is_written_by(timeline, writer, local.cluster);
-    // A member start gives up on a store with two writers, but the cluster's own timeline still has its lost writes.
-    let history = if is_own && timelines.active().len() > 1 {
-        match local
-            .fingerprint
-            .zip(object_covering(&listing, local.database))
-        {
-            Some((own, object)) => own.compare(read(object, local.database)?),
-            None => History::Unknown,
-        }
+
+    // The comparison for a member start gives up on a store with two writers, but the cluster's own timeline still has
+    // its lost writes.
+    let is_own_timeline = is_written_by(timeline, writer, local.cluster);
+    let has_several_writers = timelines.active().len() > 1;
+    let history = if is_own_timeline && has_several_writers {
+        compare_last_revision(&listing, local, &mut read)?
     } else {
         continuity::compare(&listing, writer, local, &mut read)?
     };
-    let has_compared_wal = history == History::Same && timelines.active().len() <= 1;
-    if history != History::Other
-        && !has_compared_wal
-        && continuity::compare_wal(&listing, local, &mut read)? == History::Other
-    {
+
+    // The WAL can have acknowledged writes that the database lacks. A restore would lose them unless the store has them.
+    let must_compare_wal = match history {
+        // With one writer, this result comes from `continuity::compare`, which includes the WAL.
+        History::Same => has_several_writers,
+        History::Unknown => true,
+        History::Other => false,
+    };
+    if must_compare_wal && continuity::compare_wal(&listing, local, &mut read)? == History::Other {
         return unknown(format!(
             "the WAL has writes after revision {} that timeline {} lacks",
             local.database, timeline.id
         ));
     }
-    let replaced_data =
-        |it: &&Timeline| it.bumped_to() > Some(local.reached) && !it.has_other_writer(writer);
-    match (history, timelines.lineage(timeline.id).find(replaced_data)) {
-        (History::Same, _) => Ok(Lineage::Behind {
+
+    let continues_data =
+        history == History::Same || (history == History::Unknown && is_own_timeline);
+    if continues_data {
+        return Ok(Lineage::Behind {
             timeline: timeline.id,
-        }),
-        (History::Unknown, _) if is_own => Ok(Lineage::Behind {
-            timeline: timeline.id,
-        }),
-        // Both sides may have acknowledged writes that the other lacks.
-        (_, Some(later)) => unknown(format!(
-            "the data predates the restore that started timeline {}",
-            later.id
-        )),
-        (History::Unknown, None) => unknown(format!(
+        });
+    }
+
+    if let Some(restored) = missed_restore(timelines, timeline.id, writer, local) {
+        return unknown(format!(
+            "the data predates the restore that started timeline {restored}"
+        ));
+    }
+    if history == History::Unknown {
+        return unknown(format!(
             "revision {} cannot be compared with timeline {}",
             local.database, timeline.id
-        )),
-        (History::Other, None) => Ok(Lineage::Current),
+        ));
     }
+
+    // The higher revisions in the store belong to another history.
+    Ok(Lineage::Current)
+}
+
+/// Compares the last revision of the database with the same revision on the selected timeline.
+fn compare_last_revision<E>(
+    listing: &Listing,
+    local: &LocalHistory,
+    mut read: impl FnMut(&Object, Revision) -> Result<Option<Fingerprint>, E>,
+) -> Result<History, E> {
+    if let Some(fingerprint) = local.fingerprint
+        && let Some(snapshot) = object_covering(listing, local.database)
+    {
+        return Ok(fingerprint.compare(read(snapshot, local.database)?));
+    }
+    Ok(History::Unknown)
+}
+
+/// Returns the timeline, `current` or an ancestor, with which this Etcd has bumped the revision past the member's data. The
+/// member has missed that restore, so both sides may have acknowledged writes that the other lacks.
+fn missed_restore(
+    timelines: &Timelines,
+    current: TimelineId,
+    writer: Option<&str>,
+    local: &LocalHistory,
+) -> Option<TimelineId> {
+    timelines
+        .lineage(current)
+        .filter(|timeline| !timeline.has_other_writer(writer))
+        .find(|timeline| {
+            timeline
+                .bumped_to()
+                .is_some_and(|bumped| bumped > local.reached)
+        })
+        .map(|timeline| timeline.id)
 }
 
 #[cfg(test)]

@@ -13,12 +13,9 @@ pub enum Lineage {
     /// The store has no later state of this data. Any higher revisions belong to another history.
     Current,
     /// This timeline continues the data, or has replaced it through a restore.
-    Behind {
-        timeline: TimelineId,
-    },
-    Unknown {
-        why: String,
-    },
+    Behind { timeline: TimelineId },
+    /// The comparison is inconclusive, or both the store and the member may have writes that the other lacks.
+    Unknown { why: String },
 }
 
 /// The parameters of a seed order.

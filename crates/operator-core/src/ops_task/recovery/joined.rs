@@ -1,4 +1,5 @@
-//! The scope of a recovery while two Etcds form one cluster, as they do during a move.
+//! The scope of a recovery while two Etcds form one cluster, as they do during a move. In a move, the members of
+//! the *target* Etcd join the cluster of the *source* Etcd, and then remove the members of the source.
 //!
 //! The latest writes can be on the volumes or in the backup store of either Etcd. A task of either one therefore holds,
 //! compares and rejoins the members of both. Members that it cannot hold block it, until the user abandons them.
@@ -20,7 +21,7 @@ pub struct Joined {
     pub etcd: Option<String>,
     /// The members of the other Etcd.
     pub members: BTreeSet<MemberName>,
-    /// The members that the operator cannot hold.
+    /// The members that the operator cannot hold. The task proceeds only if the user abandons them.
     pub outside: BTreeSet<MemberName>,
     /// A recovery task of the other Etcd that is in progress.
     pub rival: Option<String>,
@@ -46,111 +47,135 @@ pub struct EtcdMembers<'a> {
 }
 
 impl EtcdMembers<'_> {
-    /// Returns the members of other Etcds that any of these Leases lists. Members that are only announced get no URLs,
-    /// because a target's own announcement is no consent of the source.
+    /// Returns the members of other Etcds that any of these Leases lists.
     pub fn shared_in(leases: &[Lease]) -> Vec<JoinedMember> {
-        let read = |mark: Mark| {
-            leases
-                .iter()
-                .filter_map(move |it| mark.read(it.metadata.annotations.as_ref()?))
+        let observed = read_marks(leases, Mark::Observed);
+        let announced = read_marks(leases, Mark::Announced).map(without_peer_urls);
+        let Some(shared) = observed.chain(announced).reduce(Shared::union) else {
+            return Vec::new();
         };
-        let announced = read(Mark::Announced).map(|mut shared| {
-            for member in &mut shared.members {
-                member.peer_urls.clear();
-            }
-            shared
-        });
-        match read(Mark::Observed)
-            .chain(announced)
-            .reduce(Shared::union)
-            .map(|it| it.members)
-        {
-            None => Vec::new(),
-            Some(members) if members.is_empty() => {
-                vec![JoinedMember {
-                    name: "unknown members".to_owned(),
-                    peer_urls: Vec::new(),
-                }]
-            }
-            Some(members) => {
-                // A member without a name has never started.
-                let started = members.into_iter().filter(|it| !it.name.0.is_empty());
-                started
-                    .map(|it| JoinedMember {
-                        name: it.name.0,
-                        peer_urls: it.peer_urls,
-                    })
-                    .collect()
-            }
+
+        // The cluster is shared, but the marks name no member. A placeholder blocks the task as these members would.
+        if shared.members.is_empty() {
+            return vec![JoinedMember {
+                name: "unknown members".to_owned(),
+                peer_urls: Vec::new(),
+            }];
         }
+
+        // A member without a name has never started.
+        shared
+            .members
+            .into_iter()
+            .filter(|member| !member.name.0.is_empty())
+            .map(|member| JoinedMember {
+                name: member.name.0,
+                peer_urls: member.peer_urls,
+            })
+            .collect()
     }
 
     /// Returns whether a member may have run. A target gets no pods while its source has no quorum.
     pub fn exist(&self) -> bool {
         self.resources
             .values()
-            .any(|it| it.pod.is_some() || it.claim.is_some())
+            .any(|member| member.pod.is_some() || member.claim.is_some())
     }
 
-    /// Returns whether one task may operate on both of these linked Etcds. Any tenant can name any source, so across
-    /// namespaces each side must list a pod DNS name of the other, which no third namespace can claim.
+    /// Returns whether one task may operate on both of these linked Etcds.
     pub fn may_recover_with(&self, other: &Self) -> bool {
-        let lists = |one: &Self, other: &Self| {
-            let domain = format!(".{}-peer.{}.svc", other.name, other.namespace);
-            one.foreign()
-                .flat_map(|it| &it.peer_urls)
-                .any(|it| it.contains(&domain))
-        };
-        let are_distinct = self
+        // The task identifies members by name.
+        let has_duplicate_name = self
             .resources
             .keys()
-            .all(|it| !other.resources.contains_key(it));
-        are_distinct
-            && (self.namespace == other.namespace || (lists(self, other) && lists(other, self)))
+            .any(|name| other.resources.contains_key(name));
+        if has_duplicate_name {
+            return false;
+        }
+
+        // Any tenant can name any source, so across namespaces both Etcds must consent.
+        self.namespace == other.namespace || (self.lists_pod_of(other) && other.lists_pod_of(self))
     }
 
-    fn foreign(&self) -> impl Iterator<Item = &JoinedMember> {
+    /// Returns whether this Etcd lists a pod DNS name of `other` as a peer, which no third namespace can claim.
+    fn lists_pod_of(&self, other: &Self) -> bool {
+        let domain = format!(".{}-peer.{}.svc", other.name, other.namespace);
+        self.foreign_members()
+            .flat_map(|member| &member.peer_urls)
+            .any(|url| url.contains(&domain))
+    }
+
+    /// Returns the members of other Etcds that this Etcd counts as part of its cluster.
+    fn foreign_members(&self) -> impl Iterator<Item = &JoinedMember> {
         self.source.members().chain(self.shared)
     }
 
-    /// Returns whether this target has removed a member of its source, which must then stay out.
-    fn has_removed(&self, member: &MemberName) -> bool {
-        !self.source.is_empty() && self.foreign().all(|it| it.name != member.0)
+    /// Returns whether this Etcd is a target that has removed this member of its source.
+    fn has_removed(&self, name: &MemberName) -> bool {
+        let is_target = !self.source.is_empty();
+        is_target && self.foreign_members().all(|member| member.name != name.0)
     }
+
+    /// Returns the members of this Etcd that `task` operates on. A member that the move has removed must stay out of the
+    /// cluster. If it already has an instruction, it remains in the scope, so that it is not left on hold.
+    fn members_in_scope(
+        &self,
+        task: &str,
+        counterpart: Option<EtcdMembers<'_>>,
+    ) -> BTreeMap<MemberName, MemberResources> {
+        let mut members = self.resources.clone();
+        members.retain(|name, member| {
+            let is_removed = counterpart.is_some_and(|etcd| etcd.has_removed(name));
+            !is_removed || member.instruction_of(task).is_some()
+        });
+        members
+    }
+}
+
+fn read_marks(leases: &[Lease], mark: Mark) -> impl Iterator<Item = Shared> {
+    leases
+        .iter()
+        .filter_map(move |lease| mark.read(lease.metadata.annotations.as_ref()?))
+}
+
+/// A listed peer URL counts as consent in [`EtcdMembers::may_recover_with`], but a target's own announcement is no consent
+/// of the source.
+fn without_peer_urls(mut announced: Shared) -> Shared {
+    for member in &mut announced.members {
+        member.peer_urls.clear();
+    }
+    announced
 }
 
 impl Joined {
     /// Returns the scope of a task, and all members that it operates on. A side is `None` if it has no Etcd.
-    pub fn of(
+    pub fn from_etcds<'a>(
         task: &str,
-        own: Option<EtcdMembers<'_>>,
-        other: Option<EtcdMembers<'_>>,
+        own: Option<EtcdMembers<'a>>,
+        other: Option<EtcdMembers<'a>>,
     ) -> (Self, BTreeMap<MemberName, MemberResources>) {
-        let foreign = own
-            .iter()
-            .flat_map(EtcdMembers::foreign)
-            .chain(other.iter().flat_map(EtcdMembers::foreign));
-        let mut joined = Self {
-            etcd: other.map(|it| format!("{}/{}", it.namespace, it.name)),
-            members: other
-                .iter()
-                .flat_map(|it| it.resources.keys().cloned())
-                .collect(),
-            outside: foreign.map(|it| MemberName(it.name.clone())).collect(),
-            rival: None,
-        };
-        let mut all = BTreeMap::new();
-        for (side, opposite) in [(own, other), (other, own)] {
-            for (name, resources) in side.iter().flat_map(|it| it.resources) {
-                joined.outside.remove(name);
-                if resources.instruction_of(task).is_some()
-                    || !opposite.is_some_and(|it| it.has_removed(name))
-                {
-                    all.insert(name.clone(), resources.clone());
-                }
-            }
+        let mut joined = Self::default();
+        let mut in_scope = BTreeMap::new();
+
+        if let Some(own) = own {
+            in_scope.extend(own.members_in_scope(task, other));
         }
-        (joined, all)
+        if let Some(other) = other {
+            in_scope.extend(other.members_in_scope(task, own));
+            joined.etcd = Some(format!("{}/{}", other.namespace, other.name));
+            joined.members = other.resources.keys().cloned().collect();
+        }
+
+        // The operator cannot hold a member that either Etcd lists, but that belongs to neither.
+        let etcds: Vec<_> = own.into_iter().chain(other).collect();
+        joined.outside = etcds
+            .iter()
+            .flat_map(EtcdMembers::foreign_members)
+            .map(|member| MemberName(member.name.clone()))
+            .filter(|name| !etcds.iter().any(|etcd| etcd.resources.contains_key(name)))
+            .collect();
+
+        (joined, in_scope)
     }
 
     pub fn side_of(&self, member: &MemberName) -> Side {
@@ -183,7 +208,8 @@ impl Recovery {
         is_single && self.restore.is_none() && cluster.phase() == Phase::Admission
     }
 
-    /// Fails unless the task can hold every member of the cluster.
+    /// Fails unless the task can hold every member of the cluster, or the user has abandoned the rest. A restore task
+    /// refuses every shared cluster.
     pub(super) fn require_whole_cluster(&self, joined: &Joined) -> Result<(), RecoveryBlocker> {
         if self.restore.is_some() && !joined.is_empty() {
             return Err(RecoveryBlocker::RestoreRefused(format!(
@@ -192,6 +218,7 @@ impl Recovery {
                 comma_separated(joined.members.union(&joined.outside))
             )));
         }
+
         if !joined.outside.is_empty() && !self.abandon_other_etcd {
             return Err(RecoveryBlocker::OutsideMembers(comma_separated(
                 &joined.outside,

@@ -42,18 +42,20 @@ impl MemberResources {
         claim: Option<&PersistentVolumeClaim>,
         lease: Option<&Lease>,
     ) -> Self {
-        let version = lease.and_then(|it| it.metadata.resource_version.clone());
-        let lease = lease.and_then(|it| serde_json::to_value(it).ok());
-        let lease = lease.unwrap_or_default();
-        let phase = claim.and_then(|it| it.status.as_ref()?.phase.as_deref());
+        let version = lease.and_then(|lease| lease.metadata.resource_version.clone());
+        let lease = lease
+            .and_then(|lease| serde_json::to_value(lease).ok())
+            .unwrap_or_default();
+        let claim_phase = claim.and_then(|claim| claim.status.as_ref()?.phase.as_deref());
+
         Self {
-            pod: pod.map(|it| RemovableObject {
-                ran: has_run(it),
-                ready: ready(it),
-                ..RemovableObject::of(&it.metadata)
+            pod: pod.map(|pod| RemovableObject {
+                ran: has_run(pod),
+                ready: ready(pod),
+                ..RemovableObject::from_metadata(&pod.metadata)
             }),
-            claim: claim.map(|it| RemovableObject::of(&it.metadata)),
-            lost: (phase == Some("Lost")).then(|| "the PVC has lost its volume".to_owned()),
+            claim: claim.map(|claim| RemovableObject::from_metadata(&claim.metadata)),
+            lost: (claim_phase == Some("Lost")).then(|| "the PVC has lost its volume".to_owned()),
             instruction: Instruction::of(&lease).ok().flatten(),
             report: Report::of(&lease),
             version,
@@ -68,60 +70,101 @@ impl MemberResources {
     /// Returns the order that made this member the seed, even if the order is being revoked.
     pub fn seed_order(&self, task: &str) -> Option<Order> {
         let instruction = self.instruction_of(task)?;
-        instruction
-            .revokes
-            .or(Some(instruction.order))
-            .filter(|it| it.creates_cluster())
+        let order = instruction.revokes.unwrap_or(instruction.order);
+        order.creates_cluster().then_some(order)
+    }
+
+    /// Returns the sidecar's report if it belongs to `task`.
+    pub(super) fn report_for(&self, task: &str) -> Option<&Report> {
+        self.report.as_ref().filter(|report| report.task == task)
     }
 
     /// Returns the progress that the sidecar reports for the current instruction of `task`.
     pub fn progress(&self, task: &str) -> Option<&OrderProgress> {
-        let (instruction, report) = (self.instruction_of(task)?, self.report.as_ref()?);
+        let instruction = self.instruction_of(task)?;
+        let report = self.report.as_ref()?;
         report.answers(instruction).then_some(&report.course)
+    }
+
+    pub(super) fn has_completed_order(&self, task: &str) -> bool {
+        self.progress(task) == Some(&OrderProgress::Done)
     }
 
     /// Returns the data that the sidecar reports while it holds for `task`.
     pub fn reported_data(&self, task: &str) -> Option<&MemberData> {
-        let report = self.report.as_ref().filter(|it| it.task == task)?;
-        match &report.course {
+        match &self.report_for(task)?.course {
             OrderProgress::Holds { data } => Some(data),
             OrderProgress::Done | OrderProgress::Failed { .. } => None,
         }
     }
 
+    /// A report of an empty volume or of corrupt data counts too.
+    pub(super) fn has_reported_data(&self, task: &str) -> bool {
+        self.reported_data(task).is_some()
+    }
+
     /// Returns why the sidecar cannot use its volume.
     pub(super) fn disk_fault(&self, task: &str) -> Option<&str> {
-        self.report
-            .as_ref()
-            .filter(|it| it.task == task)?
-            .disk
-            .as_deref()
+        self.report_for(task)?.disk.as_deref()
     }
 
+    /// Only a PVC in phase `Lost` proves the loss. A volume on a node that is down may return.
+    pub(super) fn is_volume_lost(&self) -> bool {
+        self.lost.is_some()
+    }
+
+    /// Returns whether the member has a pod in which a container has ever started, even if the pod is terminating.
     pub(super) fn may_run_etcd(&self) -> bool {
-        self.pod.as_ref().is_some_and(|it| it.ran)
+        self.pod.as_ref().is_some_and(|pod| pod.ran)
     }
 
+    pub(super) fn is_pod_ready(&self) -> bool {
+        self.pod.as_ref().is_some_and(|pod| pod.ready)
+    }
+
+    pub(super) fn is_pod_terminating(&self) -> bool {
+        self.pod.as_ref().is_some_and(|pod| pod.deleting)
+    }
+
+    pub(super) fn pod_uid(&self) -> Option<String> {
+        self.pod.as_ref().map(|pod| pod.uid.clone())
+    }
+
+    pub(super) fn claim_uid(&self) -> Option<String> {
+        self.claim.as_ref().map(|claim| claim.uid.clone())
+    }
+
+    /// Returns whether the member ran during `task` before its hold, and still has its volume.
     pub(super) fn was_stopped_by(&self, task: &str) -> bool {
-        self.lost.is_none() && self.instruction_of(task).is_some_and(|it| it.was_running)
+        let was_running = self
+            .instruction_of(task)
+            .is_some_and(|hold| hold.was_running);
+        was_running && !self.is_volume_lost()
     }
 
-    /// Returns whether the PVC or pod that the instruction replaces still exists.
-    pub(super) fn is_being_replaced(&self, task: &str) -> bool {
-        let instruction = self.instruction_of(task).and_then(|it| it.volume.as_ref());
-        let claim = uid(self.claim.as_ref());
-        self.is_stopping(task) || (instruction.is_some() && claim.as_ref() == instruction)
+    /// Returns the pod that the instruction replaces, while it exists.
+    pub(super) fn replaced_pod(&self, task: &str) -> Option<&RemovableObject> {
+        let uid = self.instruction_of(task)?.pod.as_ref()?;
+        self.pod.as_ref().filter(|pod| pod.uid == *uid)
     }
 
-    /// Returns whether the pod that the instruction replaces still exists.
+    /// Returns the PVC that the instruction replaces, while it exists.
+    pub(super) fn replaced_claim(&self, task: &str) -> Option<&RemovableObject> {
+        let uid = self.instruction_of(task)?.volume.as_ref()?;
+        self.claim.as_ref().filter(|claim| claim.uid == *uid)
+    }
+
     pub(super) fn is_stopping(&self, task: &str) -> bool {
-        let instruction = self.instruction_of(task).and_then(|it| it.pod.as_ref());
-        instruction.is_some() && uid(self.pod.as_ref()).as_ref() == instruction
+        self.replaced_pod(task).is_some()
+    }
+
+    pub(super) fn is_being_replaced(&self, task: &str) -> bool {
+        self.replaced_pod(task).is_some() || self.replaced_claim(task).is_some()
     }
 }
 
 impl RemovableObject {
-    fn of(metadata: &ObjectMeta) -> Self {
+    fn from_metadata(metadata: &ObjectMeta) -> Self {
         Self {
             name: metadata.name.clone().unwrap_or_default(),
             uid: metadata.uid.clone().unwrap_or_default(),
@@ -133,17 +176,12 @@ impl RemovableObject {
 }
 
 fn has_run(pod: &Pod) -> bool {
-    let containers = pod
-        .status
-        .as_ref()
-        .and_then(|it| it.container_statuses.as_deref());
-    containers.unwrap_or_default().iter().any(|it| {
-        let states = [it.state.as_ref(), it.last_state.as_ref()];
-        let mut states = states.into_iter().flatten();
-        states.any(|it| it.running.is_some() || it.terminated.is_some())
-    })
-}
+    let status = pod.status.as_ref();
+    let containers = status.and_then(|status| status.container_statuses.as_deref());
 
-pub(super) fn uid(object: Option<&RemovableObject>) -> Option<String> {
-    object.map(|it| it.uid.clone())
+    containers
+        .unwrap_or_default()
+        .iter()
+        .flat_map(|container| container.state.iter().chain(&container.last_state))
+        .any(|state| state.running.is_some() || state.terminated.is_some())
 }

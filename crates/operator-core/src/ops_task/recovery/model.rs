@@ -4,18 +4,25 @@ mod faults;
 mod histories;
 pub(in crate::ops_task) mod two_etcds;
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use druid_api::{RecoverFromQuorumLoss, RecoveryTimeouts, TaskResult, names};
 use druid_backup_core::point::Point;
 use druid_backup_core::timeline::{REVISION_BUMP, TimelineId};
 use druid_etcd_format::Revision;
-use druid_sidecar_core::recovery::{Lineage, MemberData, Memory, SeedOutcome};
-use druid_upgrade::etcd::cluster::{Listed, Status};
+use druid_sidecar_core::recovery::{
+    Instruction, Lineage, MemberData, Memory, Order, OrderProgress, SeedOutcome,
+};
+use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState, Hashes, Listed, Status};
 use druid_upgrade::etcd::member::MemberId;
 use druid_upgrade::etcd::version::{Minor, Version};
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use serde_json::json;
 
 use super::*;
+use crate::ops_task::Unsupported;
 
 const TASK: &str = "task";
 /// The start time of the current phase.
@@ -397,7 +404,7 @@ pub(super) fn point(revision: i64) -> Point {
 pub(super) fn restore(config: serde_json::Value) -> Result<Recovery, Unsupported> {
     let config =
         serde_json::from_value(config).map_err(|it| Unsupported::Unreadable(it.to_string()))?;
-    Recovery::of_restore(&config, "ns/m")
+    Recovery::from_restore_config(&config, "ns/m")
 }
 
 fn held(uid: &str, ran: bool) -> RemovableObject {
@@ -1206,7 +1213,10 @@ fn invalid_timeout_names_its_field() {
         },
         ..RecoverFromQuorumLoss::default()
     };
-    assert_eq!(Recovery::of(&asked("60s")).unwrap(), wanted(false, false));
+    assert_eq!(
+        Recovery::from_config(&asked("60s")).unwrap(),
+        wanted(false, false)
+    );
     // The sum of the test restore with its retry, the three later phases, and the margin.
     let limit = 30 * 60 + 180 + 240 + (360 + 30 * 60) + 300 + 3 * 3600;
     assert_eq!(
@@ -1214,7 +1224,7 @@ fn invalid_timeout_names_its_field() {
         SignedDuration::from_secs(limit)
     );
     for bad in ["", "0s", "-1s", "soon"] {
-        let message = Recovery::of(&asked(bad)).unwrap_err().to_string();
+        let message = Recovery::from_config(&asked(bad)).unwrap_err().to_string();
         assert!(
             message.contains("scaleDownTimeout") && message.contains("90s"),
             "{message}"

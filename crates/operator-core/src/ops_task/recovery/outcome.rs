@@ -5,77 +5,128 @@ use druid_sidecar_core::recovery::Order;
 use druid_upgrade::etcd::member::MemberName;
 use jiff::Timestamp;
 
+use super::RecoveryCluster;
+use super::observation::Seed;
 use super::restore::record_seed_outcome;
-use super::{MemberResources, RecoveryCluster};
+
+/// The value of `status.result.recoveredWith` if the seed has restored a backup.
+const WITH_BACKUP: &str = "Backup";
+/// The value of `status.result.recoveredWith` if the seed has kept its data.
+const WITH_MEMBER: &str = "Member";
 
 /// Builds the task result: the seed, the source of its data, and the writes that may be lost.
 pub(super) fn seed_result(
     cluster: &RecoveryCluster<'_>,
-    seed: &MemberName,
-    resources: &MemberResources,
-    serving: i64,
-    written: Option<Timestamp>,
+    seed: Seed<'_>,
+    serving_revision: i64,
+    backup_time: Option<Timestamp>,
 ) -> TaskResult {
-    let order = resources.seed_order(cluster.task);
+    let order = seed.resources.seed_order(cluster.task);
     let with_backup = matches!(order, Some(Order::Restore | Order::Rewind));
-    let outcome = resources.report.as_ref().and_then(|it| it.outcome.as_ref());
+    let recovered_with = if with_backup {
+        WITH_BACKUP
+    } else {
+        WITH_MEMBER
+    };
+
+    // Only a seed that has bumped the revision reports an outcome.
+    let report = seed.resources.report.as_ref();
+    let bump = report.and_then(|report| report.outcome.as_ref());
     let mut result = TaskResult {
-        recovered_from: Some(seed.0.clone()),
-        recovered_with: Some(if with_backup { "Backup" } else { "Member" }.to_owned()),
-        recovered_revision: Some(outcome.map_or(serving, |it| it.bumped_to.get())),
-        source_revision: outcome.map(|it| it.source.get()),
-        timeline: outcome.and_then(|it| it.timeline).map(String::from),
+        recovered_from: Some(seed.name.0.clone()),
+        recovered_with: Some(recovered_with.to_owned()),
+        recovered_revision: Some(bump.map_or(serving_revision, |bump| bump.bumped_to.get())),
+        source_revision: bump.map(|bump| bump.source.get()),
+        timeline: bump.and_then(|bump| bump.timeline).map(String::from),
         ..cluster.result.clone()
     };
-    let runs = |minor: &str| {
-        cluster
-            .etcd
-            .answers()
-            .any(|it| it.1.version.minor.to_string() == minor)
-    };
-    result.backup_version.take_if(|it| !with_backup || runs(it));
+
+    // The version remains only as a warning that the restored backup is from another version of etcd.
+    if let Some(minor) = &result.backup_version
+        && (!with_backup || any_member_runs(cluster, minor))
+    {
+        result.backup_version = None;
+    }
+
+    // A restore task discards writes on purpose, so it reports how to undo it instead of a loss.
     if let Some(restore) = &mut result.restore {
-        record_seed_outcome(restore, outcome);
+        record_seed_outcome(restore, bump);
         return result;
     }
-    let unused = resources
+
+    let revision = recovered_data_revision(&result, serving_revision);
+    let higher_backup = result.backup_revision.filter(|tested| *tested > revision);
+    let loss = if with_backup {
+        loss_with_backup(seed.name, revision, higher_backup, backup_time)
+    } else {
+        loss_with_member(seed.name, revision, higher_backup)
+    };
+
+    let unused = seed
+        .resources
         .instruction_of(cluster.task)
-        .and_then(|it| it.unused.clone())
+        .and_then(|instruction| instruction.unused.clone())
         .unwrap_or_default();
-    let tested = cluster.result.backup_revision;
-    // A bumped revision is above the backup even if the data is not. Clients may have written since the seed started.
-    let revision = result
-        .source_revision
-        .unwrap_or(serving.min(tested.unwrap_or(serving)));
-    let loss = match (with_backup, tested.filter(|it| *it > revision), written) {
-        (true, Some(backup), _) => format!(
+    result.possible_loss = Some(if unused.copies.is_empty() {
+        loss
+    } else {
+        let copies = unused.copies.join(", ");
+        format!("{loss}; and writes that only these unused copies have: {copies}")
+    });
+
+    // The seed's instruction is removed next. From then on, this list protects the PVCs of the skipped members.
+    let skipped: Vec<_> = unused.skipped.into_iter().map(|name| name.0).collect();
+    result.skipped_members = (!skipped.is_empty()).then_some(skipped);
+    result
+}
+
+fn any_member_runs(cluster: &RecoveryCluster<'_>, minor: &str) -> bool {
+    cluster
+        .etcd
+        .answers()
+        .any(|(_, status)| status.version.minor.to_string() == minor)
+}
+
+/// Returns the revision at which the recovered data ends, for a comparison with the backup. The serving revision can
+/// overstate it: a bumped revision is above the backup even if the data is not, and clients may have written since the seed
+/// started.
+fn recovered_data_revision(result: &TaskResult, serving_revision: i64) -> i64 {
+    match (result.source_revision, result.backup_revision) {
+        (Some(before_bump), _) => before_bump,
+        (None, Some(tested)) => serving_revision.min(tested),
+        (None, None) => serving_revision,
+    }
+}
+
+fn loss_with_backup(
+    seed: &MemberName,
+    revision: i64,
+    higher_backup: Option<i64>,
+    backup_time: Option<Timestamp>,
+) -> String {
+    match (higher_backup, backup_time) {
+        (Some(backup), _) => format!(
             "writes after revision {revision}: the test restore reached revision {backup}, but the restore on {seed} \
              did not; check whether the backup store has lost snapshots since"
         ),
-        (true, None, Some(written)) => {
+        (None, Some(written)) => {
             format!("writes after revision {revision}, the end of the backup taken at {written}")
         }
-        (true, None, None) => {
+        (None, None) => {
             format!("writes after revision {revision}, the end of the restorable backup")
         }
-        (false, Some(backup), _) => format!(
+    }
+}
+
+fn loss_with_member(seed: &MemberName, revision: i64, higher_backup: Option<i64>) -> String {
+    match higher_backup {
+        Some(backup) => format!(
             "writes after the last entry that reached {seed}, including revisions {} to {backup}, which are in the \
              backup (unless they belong to another history)",
             revision + 1
         ),
-        (false, None, _) => format!("writes after the last entry that reached {seed}"),
-    };
-    result.possible_loss = Some(if unused.copies.is_empty() {
-        loss
-    } else {
-        format!(
-            "{loss}; and writes that only these unused copies have: {}",
-            unused.copies.join(", ")
-        )
-    });
-    let skipped: Vec<_> = unused.skipped.into_iter().map(|it| it.0).collect();
-    result.skipped_members = Some(skipped).filter(|it| !it.is_empty());
-    result
+        None => format!("writes after the last entry that reached {seed}"),
+    }
 }
 
 /// Summarizes a recovery result in one sentence.
@@ -88,6 +139,7 @@ pub fn recovery_summary(result: &TaskResult) -> String {
                 .to_owned()
         }
     };
+
     if let Some(restore) = &result.restore {
         return match &restore.undo {
             Some(undo) => format!("Restored {restore}; {bump}; to undo: {undo}"),
@@ -96,27 +148,42 @@ pub fn recovery_summary(result: &TaskResult) -> String {
             ),
         };
     }
-    let with = match result.recovered_with.as_deref() {
-        Some("Backup") => "the backup",
+
+    let seed = result.recovered_from.as_deref().unwrap_or_default();
+    let source = match result.recovered_with.as_deref() {
+        Some(WITH_BACKUP) => "the backup",
         Some(_) | None => "its own data",
     };
-    let missing = match result.missing_members.as_deref() {
-        None | Some([]) => String::new(),
-        Some(members) => format!(
-            "; the cluster runs without {}, which rejoin when their nodes and disks work again, or after \
+    let revision = result.source_revision.unwrap_or(started);
+    let mut clauses = vec![
+        format!("Recovered from {seed} with {source}, at revision {revision}"),
+        bump,
+    ];
+
+    let missing = result.missing_members.as_deref().unwrap_or_default();
+    if !missing.is_empty() {
+        clauses.push(format!(
+            "the cluster runs without {}, which rejoin when their nodes and disks work again, or after \
              kubectl druid replace",
-            members.join(", ")
-        ),
-    };
+            missing.join(", ")
+        ));
+    }
+
     // A member cannot read the Leases of the other Etcd, so it cannot recognize that Etcd's old members.
-    let fencing = result.joined_etcd.as_ref().map_or("", |_| {
-        "; keep lost nodes powered off until their volumes are wiped, or members can rejoin the old cluster"
-    });
-    let version = result.backup_version.as_ref().map_or_else(String::new, |it| format!("; the backup is from etcd {it}, but the spec selects another version: check spec.upgrade.version"));
-    format!(
-        "Recovered from {} with {with}, at revision {}; {bump}{missing}{fencing}{version}; possibly lost: {}",
-        result.recovered_from.as_deref().unwrap_or_default(),
-        result.source_revision.unwrap_or(started),
-        result.possible_loss.as_deref().unwrap_or("nothing"),
-    )
+    if result.joined_etcd.is_some() {
+        clauses.push(
+            "keep lost nodes powered off until their volumes are wiped, or members can rejoin the old cluster"
+                .to_owned(),
+        );
+    }
+
+    if let Some(minor) = &result.backup_version {
+        clauses.push(format!(
+            "the backup is from etcd {minor}, but the spec selects another version: check spec.upgrade.version"
+        ));
+    }
+
+    let loss = result.possible_loss.as_deref().unwrap_or("nothing");
+    clauses.push(format!("possibly lost: {loss}"));
+    clauses.join("; ")
 }

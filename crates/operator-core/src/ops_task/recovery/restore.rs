@@ -7,7 +7,7 @@
 //! unchanged, and can be revoked. A member whose data was current at the hold records that on its volume, so it
 //! restarts despite the snapshots that the seed has stored since.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use druid_api::{RestoreConfig, RestoreResult, TaskResult, names};
 use druid_backup_core::point::{Point, Target};
@@ -15,27 +15,29 @@ use druid_backup_core::timeline::TaskFingerprint;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::recovery::test_restore::RestoreTarget;
 use druid_sidecar_core::recovery::{Instruction, Order, SeedOutcome, SeedPlan};
-use druid_upgrade::etcd::cluster::Answer;
 use druid_util::lines::excerpt;
 
-use super::source::{highest_revision, select_restore_seed};
+use super::admission::require_remountable_volumes;
+use super::source::{revision_bump_plan, select_restore_seed};
 use super::{
-    Backup, MIN_TEST_RESTORES, Recovery, RecoveryBlocker, RecoveryInputs, RecoveryStep, Unsupported,
+    Backup, Decision, MIN_TEST_RESTORES, MemberResources, Recovery, RecoveryBlocker,
+    RecoveryCluster, RecoveryInputs, RecoveryStep,
 };
 use crate::arbiter::Activity;
 use crate::ops_task::policy::{Policy, Requirement, Timed};
+use crate::ops_task::unsupported::Unsupported;
 
-pub(in super::super) const POLICY: Policy = Policy {
+pub(in crate::ops_task) const POLICY: Policy = Policy {
     activity: Activity::Restore,
     requires: &[Requirement::Store, Requirement::Pods, Requirement::NoMove],
 };
 
-pub(in super::super) fn parse(
+pub(in crate::ops_task) fn parse(
     config: &RestoreConfig,
     etcd: &str,
     confirms: impl Fn(&str) -> bool,
 ) -> Result<Timed<Recovery>, Unsupported> {
-    let recovery = Recovery::of_restore(config, etcd)?;
+    let recovery = Recovery::from_restore_config(config, etcd)?;
     if !confirms(names::CONFIRM_RESTORE) {
         return Err(Unsupported::RestoreUnconfirmed);
     }
@@ -51,7 +53,7 @@ pub struct Restore {
     /// The Etcd, as `namespace/name`.
     pub etcd: String,
     pub target: RestoreTarget,
-    /// The executor sets this field.
+    /// Identifies the task in the backup store, so that a recreated task does not restore again. The executor sets it.
     pub task: Option<TaskFingerprint>,
 }
 
@@ -68,173 +70,195 @@ impl Restore {
         }
     }
 
-    /// Returns the plan for the recorded point. The end of a timeline is not pinned: if the cluster is on that
-    /// timeline, the writes since the admission would be rolled back.
-    fn plan(&self, result: &TaskResult, seen: Revision) -> Option<SeedPlan> {
-        let pinned = result.restore.as_ref()?;
+    /// Returns the plan for the point in the task's status, or `None` if the status has no valid point.
+    fn plan(&self, cluster: &RecoveryCluster<'_>) -> Option<SeedPlan> {
+        let recorded = cluster.result.restore.as_ref()?;
+        let timeline = recorded.timeline.parse().ok()?;
+        let revision = Revision::new(recorded.revision)?;
+
+        // The end of a timeline moves while the cluster writes to it. Restoring the recorded revision would roll back the
+        // writes since the admission.
         let is_latest = matches!(self.target.target(), Target::Latest);
         Some(SeedPlan {
-            seen,
-            tested: None,
             task: self.task,
-            timeline: Some(pinned.timeline.parse().ok()?),
-            revision: (!is_latest).then_some(Revision::new(pinned.revision)?),
+            timeline: Some(timeline),
+            revision: if is_latest { None } else { Some(revision) },
+            ..revision_bump_plan(cluster)
         })
     }
 }
 
 impl Recovery {
-    pub(in crate::ops_task) fn of_restore(
+    pub(super) fn from_restore_config(
         config: &RestoreConfig,
         etcd: &str,
     ) -> Result<Self, Unsupported> {
-        let invalid = |field, text: &str, example| Unsupported::RestoreField {
-            field,
-            text: text.to_owned(),
-            example,
+        let restore = Restore {
+            etcd: etcd.to_owned(),
+            target: parse_target(config)?,
+            task: None,
         };
-        let timeline = |it: &str| {
-            it.parse()
-                .map_err(|_| invalid("timeline", it, "1 or 2-9f3c01ab"))
-        };
-        let revision =
-            |it: i64| Revision::new(it).ok_or_else(|| invalid("revision", &it.to_string(), "4711"));
-        let time = |it: &str| {
-            it.parse()
-                .map_err(|_| invalid("time", it, "2026-01-02T15:04:05Z"))
-        };
-        let target = RestoreTarget {
-            timeline: config.timeline.as_deref().map(timeline).transpose()?,
-            revision: config.revision.map(revision).transpose()?,
-            time: config.time.as_deref().map(time).transpose()?,
-        };
-        if target == RestoreTarget::default()
-            || (target.revision.is_some() && target.time.is_some())
-        {
-            return Err(Unsupported::RestoreTarget);
-        }
+        let invalid_timeout = |field, text: &str| invalid_field(field, text, "90s or 5m");
+
         Ok(Self {
-            restore: Some(Box::new(Restore {
-                etcd: etcd.to_owned(),
-                target,
-                task: None,
-            })),
-            ..Self::with_timeouts(&config.timeouts, |field, text| {
-                invalid(field, text, "90s or 5m")
-            })?
+            restore: Some(Box::new(restore)),
+            ..Self::with_timeouts(&config.timeouts, invalid_timeout)?
         })
     }
 
-    /// Tests the restore and records its point before any member stops.
-    pub(super) fn admit_restore(
+    /// Tests the restore and records its point, and then puts the members on hold.
+    pub(super) fn admit_restore(&self, restore: &Restore, inputs: &RecoveryInputs<'_>) -> Decision {
+        let cluster = &inputs.cluster;
+
+        self.require_whole_cluster(cluster.joined)?;
+        require_remountable_volumes(cluster)?;
+        require_one_minor_version(cluster)?;
+
+        // An operator that cannot reach ready members could stop them, but would never see the seed serve.
+        if cluster.serving.is_empty()
+            && let Some(ready) = cluster.names_where(MemberResources::is_pod_ready)
+        {
+            let awaited = format!("the ready pods of {ready} to respond or become unready");
+            let refusal = RecoveryBlocker::RestoreRefused(format!(
+                "the pods of {ready} are ready, but no member responds to the operator; check its connection to \
+                 the members (NetworkPolicies, certificates)"
+            ));
+            return inputs.wait_or_fail(self.stop_timeout, awaited, refusal);
+        }
+
+        let Some(tested) = self.tested_point(restore, inputs)? else {
+            return Ok(RecoveryStep::VerifyBackup);
+        };
+
+        let result = TaskResult {
+            restore: Some(Box::new(tested)),
+            ..TaskResult::default()
+        };
+        if !is_recorded(cluster, &result) {
+            return Ok(RecoveryStep::Record(Box::new(result)));
+        }
+
+        Ok(RecoveryStep::Instruct(self.hold_instructions(inputs)))
+    }
+
+    /// Returns the point that has passed the test restore, or `None` if a test is due. A test is retried only if no
+    /// sidecar was available for it.
+    fn tested_point(
         &self,
         restore: &Restore,
         inputs: &RecoveryInputs<'_>,
-    ) -> Result<RecoveryStep, RecoveryBlocker> {
-        self.require_whole_cluster(inputs.cluster.joined)?;
-        inputs.require_remountable_volumes()?;
-        require_one_minor_version(inputs)?;
-        // The operator could stop these members, but would never see the seed serve.
-        let ready = inputs.names_where(|it| it.pod.as_ref().is_some_and(|it| it.ready));
-        if inputs.cluster.serving.is_empty() && !ready.is_empty() {
-            let awaited = format!("the ready pods of {ready} to respond or become unready");
-            return inputs.wait(self.stop_timeout, awaited, || {
-                RecoveryBlocker::RestoreRefused(format!(
-                    "the pods of {ready} are ready, but no member responds to the operator; check its connection to \
-                     the members (NetworkPolicies, certificates)"
-                ))
-            });
-        }
-        let result = match inputs.backup {
-            Backup::Tested(point, warning) => restore.result(point, warning.as_deref()),
-            Backup::NotChecked | Backup::Restorable { .. } => {
-                return Ok(RecoveryStep::VerifyBackup);
-            }
+    ) -> Result<Option<RestoreResult>, RecoveryBlocker> {
+        match inputs.backup {
+            Backup::Tested(point, warning) => Ok(Some(restore.result(point, warning.as_deref()))),
+            // `Restorable` is the result for the latest backup, not for the target.
+            Backup::NotChecked | Backup::Restorable { .. } => Ok(None),
             Backup::Deferred { tries, .. }
                 if *tries < MIN_TEST_RESTORES || inputs.within(self.pod_timeout) =>
             {
-                return Ok(RecoveryStep::VerifyBackup);
+                Ok(None)
             }
             Backup::Deferred { why, .. }
             | Backup::Unverified(why)
             | Backup::Empty(why)
             | Backup::Corrupt(why)
-            | Backup::Partial { why, .. } => {
-                return Err(RecoveryBlocker::RestoreRefused(why.clone()));
-            }
-            Backup::None => return Err(RecoveryBlocker::NoBackup),
-        };
-        let pinned = TaskResult {
-            restore: Some(Box::new(result)),
-            ..TaskResult::default()
-        };
-        // An older CRD prunes the warning.
-        let mut pruned = pinned.clone();
-        if let Some(restore) = &mut pruned.restore {
-            restore.warning = None;
-        }
-        if [&pinned, &pruned].contains(&inputs.cluster.result) {
-            Ok(RecoveryStep::Instruct(self.hold_instructions(inputs)))
-        } else {
-            Ok(RecoveryStep::Record(Box::new(pinned)))
+            | Backup::Partial { why, .. } => Err(RecoveryBlocker::RestoreRefused(why.clone())),
+            Backup::None => Err(RecoveryBlocker::NoBackup),
         }
     }
 
     /// Instructs the seed, after all members have reported their data.
-    pub(super) fn order_restore(
+    pub(super) fn instruct_restore_seed(
         &self,
         restore: &Restore,
         inputs: &RecoveryInputs<'_>,
-    ) -> Result<RecoveryStep, RecoveryBlocker> {
+    ) -> Decision {
         let cluster = &inputs.cluster;
-        if let Some(member) = cluster.serving.keys().next() {
+
+        // A member that still serves could acknowledge writes that the seed's backup for the undo would lack.
+        if let Some(member) = cluster.any_serving_member() {
             let awaited = format!("{member} to stop serving");
-            return inputs.wait(self.report_timeout(), awaited, || {
-                RecoveryBlocker::NotStopped(member.0.clone())
-            });
+            let on_timeout = RecoveryBlocker::NotStopped(member.0.clone());
+            return inputs.wait_or_fail(self.report_timeout(), awaited, on_timeout);
         }
+
         let member = select_restore_seed(cluster)?;
-        let plan = restore.plan(cluster.result, highest_revision(cluster));
-        if plan.is_none() {
+        let Some(plan) = restore.plan(cluster) else {
             let why = "status.result.restore no longer names the tested revision".to_owned();
             return Err(RecoveryBlocker::RestoreFailed { member, why });
-        }
+        };
+
         let instruction = Instruction {
-            plan,
+            plan: Some(plan),
             ..Instruction::new(cluster.task, Order::Rewind)
         };
-        Ok(RecoveryStep::Instruct(BTreeMap::from([(
-            member,
-            Some(instruction),
-        )])))
+        Ok(RecoveryStep::instruct(member, instruction))
     }
 }
 
+fn parse_target(config: &RestoreConfig) -> Result<RestoreTarget, Unsupported> {
+    let mut target = RestoreTarget::default();
+    if let Some(text) = &config.timeline {
+        let invalid = |_| invalid_field("timeline", text, "1 or 2-9f3c01ab");
+        target.timeline = Some(text.parse().map_err(invalid)?);
+    }
+    if let Some(number) = config.revision {
+        let invalid = || invalid_field("revision", &number.to_string(), "4711");
+        target.revision = Some(Revision::new(number).ok_or_else(invalid)?);
+    }
+    if let Some(text) = &config.time {
+        let invalid = |_| invalid_field("time", text, "2026-01-02T15:04:05Z");
+        target.time = Some(text.parse().map_err(invalid)?);
+    }
+
+    let is_empty = target == RestoreTarget::default();
+    let is_ambiguous = target.revision.is_some() && target.time.is_some();
+    if is_empty || is_ambiguous {
+        return Err(Unsupported::RestoreTarget);
+    }
+    Ok(target)
+}
+
+fn invalid_field(field: &'static str, text: &str, example: &'static str) -> Unsupported {
+    Unsupported::RestoreField {
+        field,
+        text: text.to_owned(),
+        example,
+    }
+}
+
+/// Returns whether the task's status has `result`. The warning may be missing, because an older CRD prunes it.
+fn is_recorded(cluster: &RecoveryCluster<'_>, result: &TaskResult) -> bool {
+    let mut pruned = result.clone();
+    if let Some(restore) = &mut pruned.restore {
+        restore.warning = None;
+    }
+    cluster.result == result || *cluster.result == pruned
+}
+
 /// A seed on the later version would raise the cluster version, and the other members could not join it.
-fn require_one_minor_version(inputs: &RecoveryInputs<'_>) -> Result<(), RecoveryBlocker> {
-    let minors = inputs
-        .cluster
+fn require_one_minor_version(cluster: &RecoveryCluster<'_>) -> Result<(), RecoveryBlocker> {
+    let minors: BTreeSet<_> = cluster
         .etcd
-        .members
-        .values()
-        .filter_map(|it| match it {
-            Answer::Status(status) => Some(status.version.minor),
-            Answer::Silent(_) => None,
-        });
-    if minors.collect::<BTreeSet<_>>().len() > 1 {
+        .answers()
+        .map(|(_, status)| status.version.minor)
+        .collect();
+    if minors.len() > 1 {
         let why = "the members run different minor versions of etcd; complete or roll back the upgrade first";
         return Err(RecoveryBlocker::RestoreRefused(why.to_owned()));
     }
     Ok(())
 }
 
-/// Adds what the seed has reported.
+/// Adds the revision that the seed has restored, and the command that undoes the restore.
 pub(super) fn record_seed_outcome(result: &mut RestoreResult, outcome: Option<&SeedOutcome>) {
     let Some(outcome) = outcome else { return };
+
+    // The end of the timeline may have moved since the admission.
     if result.revision != outcome.source.get() {
-        // The end of the timeline has moved since the admission.
-        (result.revision, result.last_write) = (outcome.source.get(), None);
+        result.revision = outcome.source.get();
+        result.last_write = None;
     }
+
     if let Some(Point {
         timeline, revision, ..
     }) = &outcome.previous

@@ -6,24 +6,23 @@
 //! - In between, the seed may or may not have started a new cluster, and the others must not start next to such a
 //!   cluster. The order is revoked and the seed's pod is replaced. The new pod reports which case applies.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use druid_api::TaskResult;
 use druid_sidecar_core::recovery::{Instruction, Order, OrderProgress};
-use druid_upgrade::etcd::member::MemberName;
 
-use super::member_resources::uid;
-use super::{
-    ClaimRemoval, Deletion, MemberResources, RecoveryCluster, awaited_replacement, deletion,
-    deletions, seed_result, serving_seed_revision,
-};
+use super::deletions::{awaited_replacement, due_deletions, next_deletion};
+use super::observation::Seed;
+use super::outcome::seed_result;
+use super::seeding::serving_seed_revision;
+use super::step::{Instructions, fmt_instructions, fmt_result};
+use super::{ClaimRemoval, Deletion, RecoveryCluster};
 
 /// The next cleanup step.
 #[derive(Clone, Debug, PartialEq)]
 pub enum WindUp {
     /// Write these instructions to the member Leases. `None` removes an instruction.
-    Instruct(BTreeMap<MemberName, Option<Instruction>>),
+    Instruct(Instructions),
     Delete(Deletion),
     /// Write this result to the status before any further step.
     Record(Box<TaskResult>),
@@ -38,94 +37,105 @@ pub fn wind_up(cluster: &RecoveryCluster<'_>, removal: ClaimRemoval) -> WindUp {
         return complete_joins(cluster, removal);
     }
     match cluster.seed() {
-        Some((name, resources)) => resolve_seed(cluster, name, resources),
+        Some(seed) => resolve_seed(cluster, seed),
         None => release_members(cluster),
     }
 }
 
-/// Instructs the remaining members to join the seed. A pending join instruction is kept: it is harmless, and its member
-/// needs it whenever it starts.
+/// Instructs the remaining members to join the seed. The cleanup completes the volume replacements that the task has
+/// started, but starts no other.
 fn complete_joins(cluster: &RecoveryCluster<'_>, removal: ClaimRemoval) -> WindUp {
-    if let Some(deletion) = deletions(cluster, removal).next() {
+    if let Some(deletion) = due_deletions(cluster, removal).into_iter().next() {
         return WindUp::Delete(deletion);
     }
-    let mut instructions = BTreeMap::new();
+
+    let task = cluster.task;
+    let mut instructions = Instructions::new();
     let mut is_replacing = false;
-    for (name, resources) in cluster.resources {
-        let Some(instruction) = resources.instruction_of(cluster.task) else {
+    for (name, member) in cluster.resources {
+        let Some(instruction) = member.instruction_of(task) else {
             continue;
         };
-        let done = resources.progress(cluster.task) == Some(&OrderProgress::Done);
-        if resources.seed_order(cluster.task).is_some()
-            || (instruction.order == Order::Join && done)
-        {
+        let is_seed = member.seed_order(task).is_some();
+        let is_on_hold = instruction.order == Order::Hold;
+        let has_joined = instruction.order == Order::Join && member.has_completed_order(task);
+
+        // A pending join instruction is kept: it is harmless, and its member needs it whenever it starts.
+        if is_seed || has_joined {
             instructions.insert(name.clone(), None);
-        } else if instruction.order == Order::Hold && resources.is_being_replaced(cluster.task) {
+        } else if is_on_hold && member.is_being_replaced(task) {
             is_replacing = true;
-        } else if instruction.order == Order::Hold {
-            let join = Instruction::new(cluster.task, Order::Join);
-            instructions.insert(name.clone(), Some(join));
+        } else if is_on_hold {
+            instructions.insert(name.clone(), Some(Instruction::new(task, Order::Join)));
         }
     }
     if !instructions.is_empty() {
         return WindUp::Instruct(instructions);
     }
-    let awaited = awaited_replacement(cluster, removal).filter(|_| is_replacing);
-    awaited.map_or(WindUp::Done, WindUp::Wait)
+
+    if is_replacing && let Some(awaited) = awaited_replacement(cluster, removal) {
+        return WindUp::Wait(awaited);
+    }
+    WindUp::Done
 }
 
-/// Determines whether the seed has started a new cluster, and revokes its order if it has not reported so.
-fn resolve_seed(
-    cluster: &RecoveryCluster<'_>,
-    seed: &MemberName,
-    resources: &MemberResources,
-) -> WindUp {
-    if let Some(revision) = serving_seed_revision(cluster, seed, resources) {
-        return WindUp::Record(Box::new(seed_result(
-            cluster, seed, resources, revision, None,
-        )));
+/// Determines whether the seed has started a new cluster. The other members stay on hold until that is known, without a
+/// timeout.
+///
+/// The seed's sidecar may have read the order, and may start it at any moment, so removing the order would prove nothing.
+/// The operator revokes the order and deletes the pod instead. The new pod completes the order if the volume records its
+/// start. Otherwise the pod reports that it holds, and the order can never start.
+fn resolve_seed(cluster: &RecoveryCluster<'_>, seed: Seed<'_>) -> WindUp {
+    let task = cluster.task;
+    let Seed { name, resources } = seed;
+
+    if let Some(revision) = serving_seed_revision(cluster, seed) {
+        return WindUp::Record(Box::new(seed_result(cluster, seed, revision, None)));
     }
-    let progress = resources.progress(cluster.task);
-    if progress == Some(&OrderProgress::Done) {
-        return WindUp::Wait(format!("{seed} to serve"));
+    if resources.has_completed_order(task) {
+        return WindUp::Wait(format!("{name} to serve"));
     }
-    let Some(instruction) = resources.instruction_of(cluster.task) else {
+
+    let Some(instruction) = resources.instruction_of(task) else {
         return release_members(cluster);
     };
     if instruction.revokes.is_none() {
-        let revoking = Instruction {
+        // If the order has started, the sidecar still needs its plan, and the result needs the unused copies.
+        let revocation = Instruction {
             plan: instruction.plan,
             unused: instruction.unused.clone(),
-            ..Instruction::revoking(cluster.task, instruction.order, uid(resources.pod.as_ref()))
+            ..Instruction::revoking(task, instruction.order, resources.pod_uid())
         };
-        return WindUp::Instruct(BTreeMap::from([(seed.clone(), Some(revoking))]));
+        return WindUp::Instruct(Instructions::from([(name.clone(), Some(revocation))]));
     }
-    if let Some(deletion) = deletion(cluster.task, seed, resources) {
+
+    if let Some(deletion) = next_deletion(task, name, resources) {
         return WindUp::Delete(deletion);
     }
-    if resources.is_stopping(cluster.task) {
-        return WindUp::Wait(format!("the pod of {seed} to stop"));
+    if resources.is_stopping(task) {
+        return WindUp::Wait(format!("the pod of {name} to stop"));
     }
-    match progress {
+
+    match resources.progress(task) {
         Some(OrderProgress::Holds { .. }) => release_members(cluster),
         Some(OrderProgress::Failed { why }) => {
-            WindUp::Wait(format!("{seed}, which cannot start: {why}"))
+            WindUp::Wait(format!("{name}, which cannot start: {why}"))
         }
         Some(OrderProgress::Done) | None => WindUp::Wait(format!(
-            "{seed} to report whether it has started the new cluster"
+            "{name} to report whether it has started the new cluster"
         )),
     }
 }
 
 /// Removes all instructions of the task, so that the members restart with their existing data.
 fn release_members(cluster: &RecoveryCluster<'_>) -> WindUp {
-    let is_instructed =
-        |resources: &MemberResources| resources.instruction_of(cluster.task).is_some();
-    let all = cluster
+    let removals: Instructions = cluster
         .resources
         .iter()
-        .filter(|(_, resources)| is_instructed(resources));
-    let removals: BTreeMap<_, _> = all.map(|(name, _)| (name.clone(), None)).collect();
+        .filter(|(_, member)| member.instruction_of(cluster.task).is_some())
+        .map(|(name, _)| (name.clone(), None))
+        .collect();
+
     if removals.is_empty() {
         WindUp::Done
     } else {
@@ -136,9 +146,9 @@ fn release_members(cluster: &RecoveryCluster<'_>) -> WindUp {
 impl fmt::Display for WindUp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Instruct(all) => super::fmt_instructions(f, all),
+            Self::Instruct(instructions) => fmt_instructions(f, instructions),
             Self::Delete(deletion) => fmt::Display::fmt(deletion, f),
-            Self::Record(result) => super::fmt_result(f, result),
+            Self::Record(result) => fmt_result(f, result),
             Self::Wait(what) => write!(f, "Waiting for {what}"),
             Self::Done => f.write_str("Cleanup finished"),
         }

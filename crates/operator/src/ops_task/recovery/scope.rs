@@ -24,14 +24,15 @@ use crate::ops_task::api::Apis;
 use crate::request::with_timeout;
 use crate::store::api;
 
+/// The Etcds that a task operates on.
 pub(in crate::ops_task) struct Scope {
-    pub(super) own: Handle,
-    pub(super) other: Option<Handle>,
+    pub(super) own: EtcdHandle,
+    pub(super) other: Option<EtcdHandle>,
     /// The members of linked Etcds that the task may not operate on.
     excluded: BTreeSet<MemberName>,
 }
 
-pub(super) struct Handle {
+pub(super) struct EtcdHandle {
     pub(super) key: ObjectKey,
     pub(super) cluster: Cluster,
     /// The last observation, or `None` if the Etcd does not exist.
@@ -39,7 +40,7 @@ pub(super) struct Handle {
 }
 
 /// One observation of both Etcds.
-pub(in crate::ops_task) struct Observed {
+pub(in crate::ops_task) struct ScopeObservation {
     resources: BTreeMap<MemberName, MemberResources>,
     etcd: ClusterState,
     serving: BTreeMap<MemberName, i64>,
@@ -59,8 +60,8 @@ impl Scope {
             .as_ref()
             .and_then(|it| it.split_once('/'));
         Self {
-            own: Handle::new(apis, namespace, etcd),
-            other: other.map(|(namespace, name)| Handle::new(apis, namespace, name)),
+            own: EtcdHandle::new(apis, namespace, etcd),
+            other: other.map(|(namespace, name)| EtcdHandle::new(apis, namespace, name)),
             excluded: BTreeSet::new(),
         }
     }
@@ -71,23 +72,13 @@ impl Scope {
         apis: &Apis,
         is_admission: bool,
     ) -> Result<(), TaskFailure> {
-        let mut all = Vec::new();
-        for namespace in apis.watched.watched() {
-            let etcds = api::<DeserializeGuard<Etcd>>(&apis.client, namespace);
-            let listed = with_timeout("list the Etcds", etcds.list(&ListParams::default())).await;
-            let listed = listed.map_err(|it| TaskFailure::Members(it.to_string()))?;
-            all.extend(listed.items.into_iter().filter_map(|it| it.0.ok()));
+        let mut linked = linked_etcds(apis, &self.own.key).await?;
+        if let Some(other) = &self.other {
+            linked.retain(|key| *key != other.key);
         }
-        let own = all
-            .iter()
-            .find(|it| ObjectKey::of(&it.metadata) == self.own.key);
-        let linked = all
-            .iter()
-            .filter(|it| own.is_some_and(|own| are_linked(own, it)));
-        let mut keys: Vec<_> = linked.map(|it| ObjectKey::of(&it.metadata)).collect();
-        keys.retain(|key| self.other.as_ref().is_none_or(|it| it.key != *key));
-        for key in keys {
-            let mut handle = Handle::new(apis, &key.namespace, &key.name);
+
+        for key in linked {
+            let mut handle = EtcdHandle::new(apis, &key.namespace, &key.name);
             match handle.read().await {
                 // An Etcd that has never had a valid spec has no members.
                 Err(TaskFailure::EtcdUnreadable(_)) => continue,
@@ -96,10 +87,12 @@ impl Scope {
             let Some(members) = handle.members().filter(EtcdMembers::exist) else {
                 continue;
             };
+
+            // A task covers at most two Etcds. The members of any other block it, until the user abandons them.
             let is_allowed = self
                 .own
                 .members()
-                .is_some_and(|it| it.may_recover_with(&members));
+                .is_some_and(|own| own.may_recover_with(&members));
             if is_admission && is_allowed && self.other.is_none() {
                 self.other = Some(handle);
             } else {
@@ -109,7 +102,7 @@ impl Scope {
         Ok(())
     }
 
-    pub(super) fn handles(&self) -> impl Iterator<Item = &Handle> {
+    pub(super) fn handles(&self) -> impl Iterator<Item = &EtcdHandle> {
         std::iter::once(&self.own).chain(&self.other)
     }
 
@@ -125,91 +118,120 @@ impl Scope {
         }
     }
 
+    /// Returns the last read of each Etcd that exists.
+    fn last_reads(&self) -> impl Iterator<Item = &Survivors> {
+        self.handles().filter_map(|handle| handle.found.as_ref())
+    }
+
     /// Returns whether the last read found the task's Etcd, but no member in any Etcd.
     pub(in crate::ops_task) fn is_hibernated(&self) -> bool {
-        let mut found = self.handles().filter_map(|it| it.found.as_ref());
-        self.own.found.is_some() && found.all(|it| it.resources.is_empty())
+        self.own.found.is_some() && self.last_reads().all(|found| found.resources.is_empty())
     }
 
     /// Returns whether the last read found an instruction of the task.
     pub(in crate::ops_task) fn is_instructed(&self, task: &str) -> bool {
-        let found = self.handles().filter_map(|it| it.found.as_ref());
-        found
-            .flat_map(|it| it.resources.values())
-            .any(|it| it.instruction_of(task).is_some())
+        self.last_reads()
+            .flat_map(|found| found.resources.values())
+            .any(|member| member.instruction_of(task).is_some())
     }
 
     /// Completes the last read with a linearizable read on each member.
-    pub(in crate::ops_task) async fn observe(&mut self, task: &str, timeout: Duration) -> Observed {
+    pub(in crate::ops_task) async fn observe(
+        &mut self,
+        task: &str,
+        timeout: Duration,
+    ) -> ScopeObservation {
         let mut reads = vec![self.own.serving(timeout)];
-        reads.extend(self.other.as_mut().map(|it| it.serving(timeout)));
+        reads.extend(self.other.as_mut().map(|other| other.serving(timeout)));
         let serving = join_all(reads).await.into_iter().flatten().collect();
-        let (mut joined, resources) = Joined::of(
-            task,
-            self.own.members(),
-            self.other.as_ref().and_then(Handle::members),
-        );
-        joined.outside.extend(
-            self.excluded
-                .iter()
-                .filter(|it| !resources.contains_key(it))
-                .cloned(),
-        );
-        let mut etcd = ClusterState {
-            members: BTreeMap::new(),
-            membership: Answered::Unknown(String::new()),
-            alarms: Answered::Unknown(String::new()),
-        };
-        for found in self.handles().filter_map(|it| it.found.as_ref()) {
-            etcd.members.extend(found.etcd.members.clone());
-            if let Answered::Unknown(_) = etcd.membership {
-                (etcd.membership, etcd.alarms) =
-                    (found.etcd.membership.clone(), found.etcd.alarms.clone());
+
+        let other_members = self.other.as_ref().and_then(EtcdHandle::members);
+        let (mut joined, resources) = Joined::from_etcds(task, self.own.members(), other_members);
+        for name in &self.excluded {
+            if !resources.contains_key(name) {
+                joined.outside.insert(name.clone());
             }
         }
-        Observed {
+
+        ScopeObservation {
             resources,
-            etcd,
+            etcd: self.merged_cluster_state(),
             serving,
             joined,
         }
     }
 
+    /// Merges the responses of both Etcds' members. The first Etcd that has returned a member list also provides the alarms.
+    fn merged_cluster_state(&self) -> ClusterState {
+        let mut merged = ClusterState {
+            members: BTreeMap::new(),
+            membership: Answered::Unknown(String::new()),
+            alarms: Answered::Unknown(String::new()),
+        };
+        for found in self.last_reads() {
+            merged.members.extend(found.etcd.members.clone());
+            if let Answered::Unknown(_) = merged.membership {
+                merged.membership = found.etcd.membership.clone();
+                merged.alarms = found.etcd.alarms.clone();
+            }
+        }
+        merged
+    }
+
     /// Writes instructions, unless a Lease has changed since the last read.
     pub(in crate::ops_task) async fn instruct(
         &self,
-        all: &BTreeMap<MemberName, Option<Instruction>>,
+        instructions: &BTreeMap<MemberName, Option<Instruction>>,
     ) -> Result<(), TaskFailure> {
-        for handle in [Some(&self.own), self.other.as_ref()] {
-            if let Some(Handle {
-                cluster,
-                found: Some(found),
-                ..
-            }) = handle
-            {
-                let mut part = all.clone();
-                part.retain(|name, _| found.resources.contains_key(name));
-                cluster.instruct(found, &part).await?;
-            }
+        for handle in self.handles() {
+            let Some(found) = &handle.found else { continue };
+            let mut for_this_etcd = instructions.clone();
+            for_this_etcd.retain(|name, _| found.resources.contains_key(name));
+            handle.cluster.instruct(found, &for_this_etcd).await?;
         }
         Ok(())
     }
 
+    /// Deletes a pod or a PVC of the Etcd to which its member belongs.
     pub(in crate::ops_task) async fn delete(
         &self,
-        what: &Deletion,
+        deletion: &Deletion,
         joined: &Joined,
     ) -> Result<(), TaskFailure> {
-        let (Deletion::Pod(member, _) | Deletion::Claim(member, _)) = what;
-        let other = self
-            .other
-            .as_ref()
-            .filter(|_| joined.side_of(member) == Side::Other);
-        other.unwrap_or(&self.own).cluster.delete(what).await
+        let (Deletion::Pod(member, _) | Deletion::Claim(member, _)) = deletion;
+        let owner = match &self.other {
+            Some(other) if joined.side_of(member) == Side::Other => other,
+            Some(_) | None => &self.own,
+        };
+        owner.cluster.delete(deletion).await
     }
 }
 
-impl Handle {
+/// Returns the Etcds in the watched namespaces that are linked with the Etcd `key`. Unparsable Etcds are ignored.
+async fn linked_etcds(apis: &Apis, key: &ObjectKey) -> Result<Vec<ObjectKey>, TaskFailure> {
+    let mut etcds = Vec::new();
+    for namespace in apis.watched.watched() {
+        let etcd_api = api::<DeserializeGuard<Etcd>>(&apis.client, namespace);
+        let listed = with_timeout("list the Etcds", etcd_api.list(&ListParams::default()))
+            .await
+            .map_err(|error| TaskFailure::Members(error.to_string()))?;
+        etcds.extend(listed.items.into_iter().filter_map(|parsed| parsed.0.ok()));
+    }
+
+    let Some(own) = etcds
+        .iter()
+        .find(|etcd| ObjectKey::of(&etcd.metadata) == *key)
+    else {
+        return Ok(Vec::new());
+    };
+    Ok(etcds
+        .iter()
+        .filter(|etcd| are_linked(own, etcd))
+        .map(|etcd| ObjectKey::of(&etcd.metadata))
+        .collect())
+}
+
+impl EtcdHandle {
     fn new(apis: &Apis, namespace: &str, name: &str) -> Self {
         Self {
             key: ObjectKey {
@@ -248,14 +270,17 @@ impl Handle {
 
     /// Returns the members that serve a linearizable read, with the revision of each read.
     async fn serving(&mut self, timeout: Duration) -> Vec<(MemberName, i64)> {
-        let (mut reads, mut serving) = (Vec::new(), Vec::new());
         let Some(found) = &mut self.found else {
-            return serving;
+            return Vec::new();
         };
+
+        let mut reads = Vec::new();
         for (name, client) in &found.members {
             reads.push(async move { (name.clone(), call(client, Call::ReadProbe, timeout).await) });
         }
         let reads: Vec<(MemberName, Result<Probe, Error>)> = join_all(reads).await;
+
+        let mut serving = Vec::new();
         for (member, read) in reads {
             match read {
                 Ok(read) => serving.push((member, read.revision)),
@@ -270,7 +295,7 @@ impl Handle {
     }
 }
 
-impl Observed {
+impl ScopeObservation {
     pub(in crate::ops_task) fn cluster<'a>(
         &'a self,
         task: &'a str,

@@ -273,15 +273,15 @@ fn scope_omits_removed_members_and_crosses_namespaces_only_if_both_sides_agree()
         ..source
     }));
 
-    let (joined, all) = Joined::of(TASK, Some(source), Some(target));
+    let (joined, all) = Joined::from_etcds(TASK, Some(source), Some(target));
     assert!(joined.outside.is_empty());
     assert!(all.into_keys().eq([member(1), member(2)]));
     assert_eq!(
-        Joined::of(TASK, Some(source), None).0.outside,
+        Joined::from_etcds(TASK, Some(source), None).0.outside,
         [member(2)].into()
     );
     assert_eq!(
-        Joined::of(TASK, Some(target), None).0.outside,
+        Joined::from_etcds(TASK, Some(target), None).0.outside,
         [member(1)].into()
     );
 }

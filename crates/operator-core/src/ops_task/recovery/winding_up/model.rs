@@ -1,15 +1,17 @@
 //! Exhaustive search of recovery and cleanup with two members, an operator that can crash between writes, and a task
 //! that can end at any time. No member may start with its old data next to a seed, and no member may stay on hold.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use druid_sidecar_core::recovery::{InstructionAction, MemberData, Memory, Report};
 use druid_upgrade::etcd::cluster::{Answered, ClusterState, Listed};
-use druid_upgrade::etcd::member::MemberId;
+use druid_upgrade::etcd::member::{MemberId, MemberName};
 use jiff::Timestamp;
 
 use super::super::model::{point, restorable_to, restore, wanted};
-use super::super::{Backup, Joined, RecoveryInputs, RecoveryStep, RemovableObject};
+use super::super::{
+    Backup, Joined, MemberResources, RecoveryInputs, RecoveryStep, RemovableObject,
+};
 use super::*;
 
 const TASK: &str = "task";

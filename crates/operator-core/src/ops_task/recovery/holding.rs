@@ -1,0 +1,140 @@
+//! The second phase of a recovery: stop every etcd, collect the members' data reports, and instruct the seed.
+//!
+//! A sidecar follows an instruction only before etcd starts. A hold instruction therefore names the member's current pod,
+//! which the operator then deletes. The report of the new pod proves that the member's etcd is stopped.
+
+use druid_sidecar_core::recovery::{Instruction, Order};
+
+use super::source::select_seed;
+use super::step::Instructions;
+use super::{
+    Decision, MemberResources, Recovery, RecoveryBlocker, RecoveryCluster, RecoveryInputs,
+    RecoveryStep,
+};
+
+impl Recovery {
+    /// Stops all members, waits for their data reports, and then instructs the seed.
+    pub(super) fn hold_members(&self, inputs: &RecoveryInputs<'_>) -> Decision {
+        let cluster = &inputs.cluster;
+
+        // Quorum can return between the admission and the end of the old pods. Only a restore task is meant to stop a
+        // cluster that serves.
+        if self.restore.is_none()
+            && let Some(member) = cluster.any_serving_member()
+        {
+            return Err(RecoveryBlocker::QuorumRegained(member.clone()));
+        }
+
+        let holds = self.hold_instructions(inputs);
+        if !holds.is_empty() {
+            return Ok(RecoveryStep::Instruct(holds));
+        }
+
+        // A pod that stays terminating may still run etcd on an unreachable node. No option overrides this check.
+        if let Some(stopping) = cluster.names_where(|member| member.is_stopping(cluster.task)) {
+            let awaited = format!("the pods of {stopping} to stop");
+            return inputs.wait_or_fail(
+                self.stop_timeout,
+                awaited,
+                RecoveryBlocker::NotStopped(stopping),
+            );
+        }
+
+        if let Some(unreported) =
+            cluster.names_where(|member| is_report_missing(member, cluster.task))
+        {
+            if inputs.within(self.report_timeout()) {
+                return Ok(RecoveryStep::Wait(format!(
+                    "{unreported} to report their data"
+                )));
+            }
+            require_stopped_members_restarted(cluster)?;
+            if !self.may_skip_unreported_members(cluster) {
+                return Err(RecoveryBlocker::NoDataReport(unreported));
+            }
+        }
+
+        match &self.restore {
+            Some(restore) => self.instruct_restore_seed(restore, inputs),
+            None => self.instruct_seed(inputs),
+        }
+    }
+
+    /// Returns the hold instructions that are due.
+    pub(super) fn hold_instructions(&self, inputs: &RecoveryInputs<'_>) -> Instructions {
+        let cluster = &inputs.cluster;
+        let is_overdue = !inputs.within(self.stop_timeout);
+
+        let mut holds = Instructions::new();
+        for (name, member) in cluster.resources {
+            let pod_to_delete = match member.instruction_of(cluster.task) {
+                // A terminating pod needs no deletion, and its successor may have started since the observation.
+                None if member.is_pod_terminating() => None,
+                None => member.pod_uid(),
+                Some(hold) if is_overdue && may_have_missed_hold(member, hold) => member.pod_uid(),
+                Some(_) => continue,
+            };
+
+            let hold = Instruction {
+                pod: pod_to_delete,
+                was_running: inputs.ran.contains(name) || cluster.is_running(name),
+                ..Instruction::new(cluster.task, Order::Hold)
+            };
+            holds.insert(name.clone(), Some(hold));
+        }
+        holds
+    }
+
+    /// A member without a report may have the latest writes, so skipping it needs `allowDataLoss`. Even that option does
+    /// not skip a member whose etcd may be running, which could cause a split brain.
+    fn may_skip_unreported_members(&self, cluster: &RecoveryCluster<'_>) -> bool {
+        let any_may_run_etcd = cluster
+            .resources
+            .values()
+            .any(|member| !member.has_reported_data(cluster.task) && member.may_run_etcd());
+        self.allow_data_loss && !any_may_run_etcd
+    }
+
+    fn instruct_seed(&self, inputs: &RecoveryInputs<'_>) -> Decision {
+        // The other Etcd may have been deleted or hibernated since the admission.
+        self.require_whole_cluster(inputs.cluster.joined)?;
+
+        // An operator that has taken over may lack the results of the test restores.
+        if let Some(step) = self.verify_backups(inputs)? {
+            return Ok(step);
+        }
+
+        let seed = select_seed(inputs, self.allow_data_loss)?;
+        Ok(RecoveryStep::instruct(seed.member, seed.instruction))
+    }
+}
+
+/// Returns whether the member's pod may have started etcd before the hold reached its Lease.
+///
+/// If the operator observed no pod or a terminating pod, the hold names no pod to delete. A new pod can read the Lease
+/// between that observation and the write of the hold. It then runs etcd and never reports. Such a member gets a second
+/// hold, which names its pod, so there is never a third. The stop timeout has expired by then, so the task fails unless
+/// that pod is gone at the first observation after its deletion.
+fn may_have_missed_hold(member: &MemberResources, hold: &Instruction) -> bool {
+    hold.pod.is_none() && member.may_run_etcd() && !member.has_reported_data(&hold.task)
+}
+
+/// Every member must report, unless its volume is lost and its pod has not started: it then has neither data nor an etcd.
+fn is_report_missing(member: &MemberResources, task: &str) -> bool {
+    let is_exempt = member.is_volume_lost() && !member.may_run_etcd();
+    !member.has_reported_data(task) && !is_exempt
+}
+
+/// Fails if a member ran during this task, but its new pod has not started. Even `allowDataLoss` never skips such a
+/// member, because the task itself may have made its data unavailable.
+fn require_stopped_members_restarted(cluster: &RecoveryCluster<'_>) -> Result<(), RecoveryBlocker> {
+    let not_restarted = cluster.names_where(|member| {
+        member.was_stopped_by(cluster.task)
+            && !member.may_run_etcd()
+            && !member.has_reported_data(cluster.task)
+    });
+    match not_restarted {
+        Some(names) => Err(RecoveryBlocker::NotRestarted(names)),
+        None => Ok(()),
+    }
+}

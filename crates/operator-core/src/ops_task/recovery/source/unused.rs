@@ -1,0 +1,167 @@
+//! Lists the volumes and backups that may have writes which the selected source lacks.
+//!
+//! The task's result names all of these copies. Some of the volumes also count as *skipped*: a recovery proceeds without
+//! them only with `allowDataLoss`, and `removeVolumes` does not delete their PVCs.
+
+use std::fmt;
+
+use druid_sidecar_core::recovery::{MemberData, UnusedCopies};
+use druid_upgrade::etcd::member::MemberName;
+
+use super::survivors::Survivor;
+use super::{DataSource, predates};
+use crate::ops_task::recovery::{Backup, MemberResources, RecoveryInputs, comma_separated};
+
+/// Why a volume that may have other writes is not the source.
+#[derive(Clone, Copy)]
+enum UnusedVolume<'a> {
+    NotReported,
+    /// The disk is broken, and its data is unreadable or ahead of the source.
+    BrokenDisk {
+        fault: &'a str,
+    },
+    /// The data does not belong to the current cluster.
+    Superseded,
+    /// The disk works, but its data is corrupt or that of a learner.
+    Ineligible {
+        why: &'a str,
+    },
+}
+
+/// The data with which every other copy is compared.
+struct Selection<'a> {
+    best_survivor: Option<Survivor<'a>>,
+    /// `None` if the best survivor is the source.
+    restored_backup: Option<&'a Backup>,
+}
+
+pub(super) fn unused_copies(
+    inputs: &RecoveryInputs<'_>,
+    best_survivor: Option<Survivor<'_>>,
+    source: DataSource<'_>,
+) -> UnusedCopies {
+    let cluster = &inputs.cluster;
+    let selection = Selection {
+        best_survivor,
+        restored_backup: match source {
+            DataSource::Member(_) => None,
+            DataSource::Backup { side, .. } => Some(inputs.backup_of(side)),
+        },
+    };
+    let mut copies = Vec::new();
+    let mut skipped = Vec::new();
+
+    for (name, member) in cluster.resources {
+        if let Some(reason) = selection.unused_volume(cluster.task, name, member) {
+            copies.push(format!("the volume of {name} ({reason})"));
+            if reason.counts_as_skipped() {
+                skipped.push(name.clone());
+            }
+        }
+    }
+
+    if !cluster.joined.outside.is_empty() {
+        let outside = comma_separated(&cluster.joined.outside);
+        copies.push(format!(
+            "the volumes and the backup of {outside} (abandoned)"
+        ));
+    }
+
+    for backup in [inputs.backup, inputs.other_backup] {
+        copies.extend(selection.unused_backup(backup));
+    }
+
+    UnusedCopies { skipped, copies }
+}
+
+impl Selection<'_> {
+    /// Returns `None` if the volume is lost or empty, or if the source has all of its committed writes.
+    fn unused_volume<'m>(
+        &self,
+        task: &str,
+        name: &MemberName,
+        member: &'m MemberResources,
+    ) -> Option<UnusedVolume<'m>> {
+        let disk_fault = member.disk_fault(task);
+
+        match member.reported_data(task) {
+            None if member.is_volume_lost() => None,
+            None => Some(UnusedVolume::NotReported),
+            Some(MemberData::Nothing) => None,
+            Some(MemberData::Broken { why }) => match disk_fault {
+                Some(fault) => Some(UnusedVolume::BrokenDisk { fault }),
+                None => Some(UnusedVolume::Ineligible { why }),
+            },
+            Some(MemberData::Data { .. }) => {
+                let survivor = Survivor::from_report(task, name, member)?;
+                if self.supersedes(survivor) {
+                    Some(UnusedVolume::Superseded)
+                } else if let Some(fault) = disk_fault
+                    && self.is_behind(survivor)
+                {
+                    Some(UnusedVolume::BrokenDisk { fault })
+                } else {
+                    None
+                }
+            }
+        }
+    }
+
+    fn supersedes(&self, survivor: Survivor<'_>) -> bool {
+        self.best_survivor
+            .is_some_and(|best| best.cluster_id != survivor.cluster_id)
+    }
+
+    /// Returns whether neither the best survivor nor the restored backup reaches as far as `survivor`.
+    fn is_behind(&self, survivor: Survivor<'_>) -> bool {
+        let is_covered_by_member = self
+            .best_survivor
+            .is_some_and(|best| best.log_position >= survivor.log_position);
+        let is_covered_by_backup = self
+            .restored_revision()
+            .is_some_and(|restored| restored >= survivor.revision);
+        !is_covered_by_member && !is_covered_by_backup
+    }
+
+    /// Describes a backup that is not completely restorable, is higher than the source, or is later than the restored one.
+    fn unused_backup(&self, backup: &Backup) -> Option<String> {
+        if let Some(why) = backup.defect() {
+            return Some(format!("unrestorable snapshots ({why})"));
+        }
+
+        let revision = backup.revision()?;
+        let survivor_revision = self.best_survivor.map(|best| best.revision);
+        let source_revision = self.restored_revision().or(survivor_revision);
+
+        let is_higher = source_revision.is_none_or(|source| revision > source);
+        let is_later = self
+            .restored_backup
+            .is_some_and(|restored| predates(restored, backup));
+        (is_higher || is_later).then(|| format!("the backup that ends at revision {revision}"))
+    }
+
+    fn restored_revision(&self) -> Option<i64> {
+        self.restored_backup?.revision()
+    }
+}
+
+impl UnusedVolume<'_> {
+    /// A skipped volume might have been the source if its node and its disk had worked.
+    fn counts_as_skipped(self) -> bool {
+        match self {
+            Self::NotReported | Self::BrokenDisk { .. } => true,
+            Self::Superseded | Self::Ineligible { .. } => false,
+        }
+    }
+}
+
+impl fmt::Display for UnusedVolume<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotReported => f.write_str("not reported"),
+            Self::BrokenDisk { fault } => write!(f, "broken disk: {fault}"),
+            Self::Superseded => f.write_str("replaced by an earlier recovery"),
+            Self::Ineligible { why } => f.write_str(why),
+        }
+    }
+}
