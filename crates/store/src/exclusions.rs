@@ -3,11 +3,11 @@
 //! Only a tag that was read excludes a snapshot. Other services tag objects too, and reading tags needs a permission
 //! that many roles lack. Unreadable tags therefore cause a warning, and never keep an intact backup from being restored.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use druid_backup_core::names::{Key, Prefix};
-use futures_util::future::join_all;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 
 use crate::{ErrorKind, Listed, Store, StoreError};
 
@@ -32,7 +32,8 @@ pub struct Exclusions {
 }
 
 impl Exclusions {
-    /// Reads the tags of the snapshots among `listed`.
+    /// Reads the tags of the snapshots among `listed`. A permission can depend on the object, so a refusal is no reason to
+    /// skip another snapshot.
     ///
     /// # Errors
     /// Fails if a retry may be able to read the tags, so that an outage does not restore an excluded snapshot.
@@ -41,49 +42,43 @@ impl Exclusions {
         prefix: &Prefix,
         listed: &[Listed],
     ) -> Result<Self, StoreError> {
-        let keys_with = |tag: ExcludeTag| {
-            let objects = listed
-                .iter()
-                .filter(move |object| object.exclude_tag == tag);
-            let keys = objects.map(|object| object.key.clone());
-            keys.filter(|key| Key::parse(prefix, key).is_ok())
-        };
-        let mut exclusions = Self {
-            excluded: keys_with(ExcludeTag::Present).collect(),
-            unknown: keys_with(ExcludeTag::NotListed).collect(),
-            first_refusal: None,
-        };
+        let mut exclusions = Self::default();
+        let mut requests = FuturesUnordered::new();
 
-        // The newest snapshots come first, because restores use them.
-        let mut candidates: Vec<String> = exclusions.unknown.iter().cloned().collect();
-        candidates.sort_by_cached_key(|key| {
-            Reverse(Key::parse(prefix, key).ok().map(|it| it.name.last()))
-        });
+        for Listed {
+            key, exclude_tag, ..
+        } in listed
+        {
+            if *exclude_tag == ExcludeTag::Absent || Key::parse(prefix, key).is_err() {
+                continue;
+            }
+            if *exclude_tag == ExcludeTag::Present {
+                exclusions.excluded.insert(key.clone());
+                continue;
+            }
 
-        for batch in candidates.chunks(PARALLEL_TAG_REQUESTS) {
-            let results = join_all(batch.iter().map(|key| store.is_excluded(key))).await;
-            let is_all_refused = results.iter().all(Result::is_err);
-            for (key, result) in batch.iter().zip(results) {
+            requests.push(async move { (key, store.is_excluded(key).await) });
+            if requests.len() == PARALLEL_TAG_REQUESTS
+                && let Some((key, result)) = requests.next().await
+            {
                 exclusions.record(key, result)?;
             }
+        }
 
-            // A malware scanner tags every object, so a missing permission would cost one request for each of them.
-            if is_all_refused {
-                break;
-            }
+        while let Some((key, result)) = requests.next().await {
+            exclusions.record(key, result)?;
         }
         Ok(exclusions)
     }
 
     fn record(&mut self, key: &str, result: Result<bool, StoreError>) -> Result<(), StoreError> {
         match result {
-            Ok(is_excluded) => {
-                self.unknown.remove(key);
-                if is_excluded {
-                    self.excluded.insert(key.to_owned());
-                }
+            Ok(false) => {}
+            Ok(true) => {
+                self.excluded.insert(key.to_owned());
             }
             Err(error) if matches!(error.kind, ErrorKind::TagsUnreadable { .. }) => {
+                self.unknown.insert(key.to_owned());
                 self.first_refusal.get_or_insert(error);
             }
             Err(error) => return Err(error),

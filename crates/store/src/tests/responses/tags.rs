@@ -37,9 +37,12 @@ async fn unreadable_s3_tags_cause_a_warning_and_readable_ones_still_exclude() {
 }
 
 #[tokio::test]
-async fn a_scanner_that_tags_every_blob_costs_few_requests_and_blocks_nothing() {
-    const BLOBS: usize = 500;
+async fn many_refusals_block_nothing_and_hide_no_readable_exclusion() {
+    const BLOBS: usize = 100;
     let server = Scripted::start(|head, _| {
+        if head.contains("-1700000050.gz") {
+            return ok(TAG);
+        }
         if head.contains("=tags") {
             return error("403 Forbidden", "AuthorizationPermissionMismatch");
         }
@@ -53,8 +56,7 @@ async fn a_scanner_that_tags_every_blob_costs_few_requests_and_blocks_nothing() 
     })
     .await;
 
-    assert_eq!(restored(&server.azure()).await.0.len(), BLOBS);
-    assert!(server.asked().len() < BLOBS / 10);
+    assert_eq!(restored(&server.azure()).await.0.len(), BLOBS - 1);
     let warning = warning(&server.azure()).await;
     assert!(warning.contains("blobs/tags/read"), "{warning}");
 }
