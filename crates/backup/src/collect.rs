@@ -1,6 +1,8 @@
 //! Garbage collection: deletes the objects that [`druid_backup_core::retention`] and [`druid_backup_core::leftovers`]
 //! select.
 
+mod exclusions;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use druid_backup_core::leftovers::{self, Parts};
@@ -50,8 +52,6 @@ pub struct Collector {
     parts: Parts,
     /// Whether each snapshot that was read is intact. One whose size changes is read again.
     verified: BTreeMap<Object, bool>,
-    /// The snapshots that were excluded when their tags were last readable.
-    excluded: BTreeSet<String>,
     /// The store's time of its latest upload, and when that upload was first listed.
     store_time: Option<(Timestamp, Instant)>,
     locks: Locks,
@@ -63,7 +63,6 @@ impl Collector {
             policy,
             parts,
             verified: BTreeMap::new(),
-            excluded: BTreeSet::new(),
             store_time: None,
             locks: Locks::default(),
         }
@@ -153,27 +152,23 @@ impl Collector {
         location: &Location,
         listing: &Listing,
         listed: &[Listed],
-        expired: Vec<Key>,
+        mut expired: Vec<Key>,
         clocks: Clocks,
     ) -> Result<Vec<Key>, StoreError> {
-        let exclusions = location.exclusions(listed).await?;
-        self.excluded.retain(|key| exclusions.unknown.contains(key));
-        self.excluded.extend(exclusions.excluded);
-
-        let mut usable = listing.without(|key| self.excluded.contains(&key.to_string()));
+        let mut usable =
+            exclusions::without_excluded_fulls(location, listing, listed, clocks).await?;
+        let deletable =
+            retention::deletable_despite_exclusions(listing, &usable, &self.policy, clocks);
+        expired.retain(|key| deletable.contains(key));
         let mut expired = deletable_with_keys(location.store.as_ref(), listing, expired).await?;
 
-        if !exclusions.unknown.is_empty() {
-            let known_usable = usable.without(|key| exclusions.unknown.contains(&key.to_string()));
-            let kept = retention::kept_in_case_of_exclusions(&known_usable, &self.policy, clocks);
-            expired.retain(|key| !kept.contains(key));
-        }
-
         let is_of_failed_restore = |key: &Key| retention::is_of_failed_restore(listing, key);
-        if expired.iter().any(is_of_failed_restore)
-            && !self.is_newest_chain_intact(location, &usable).await?
-        {
-            expired.retain(|key| !is_of_failed_restore(key));
+        if expired.iter().any(is_of_failed_restore) {
+            let excluded = location.exclusions(listed).await?.excluded;
+            let restorable = listing.without(|key| excluded.contains(&key.to_string()));
+            if !self.is_newest_chain_intact(location, &restorable).await? {
+                expired.retain(|key| !is_of_failed_restore(key));
+            }
         }
 
         while !expired.is_empty() {

@@ -121,13 +121,33 @@ async fn last_revisions(store: &Failing) -> Vec<u32> {
 }
 
 #[tokio::test]
-async fn collection_continues_if_no_tag_is_readable() {
+async fn the_only_chain_that_is_not_excluded_is_kept_if_no_tag_is_readable() {
     let (_root, mut store) = store();
+    store.excluded = Some(vec!["-00000070-", "-00000080-"]);
     store.unreadable_tags = vec!["v2/"];
 
-    round(&store).await;
+    for days_without_backups in [0, 100] {
+        let later = now() + SignedDuration::from_secs(days_without_backups * DAY);
+        collector().run(&location(&store), later).await.unwrap();
 
-    assert_eq!(last_revisions(&store).await, [70, 80, 82]);
+        assert_eq!(left(&store).await, 16);
+    }
+}
+
+#[tokio::test]
+async fn collection_continues_35_days_behind_if_no_tag_is_readable() {
+    let (root, mut store) = store();
+    store.unreadable_tags = vec!["v2/"];
+    let later = now() + SignedDuration::from_secs(34 * DAY);
+    let newest = format!("p/v2/Full-00000000-00000090-{}.gz", later.as_second());
+    std::fs::write(root.path().join(newest), FULL).unwrap();
+
+    collector().run(&location(&store), later).await.unwrap();
+
+    assert_eq!(
+        last_revisions(&store).await,
+        [50, 60, 62, 70, 72, 80, 82, 90]
+    );
 }
 
 #[tokio::test]
