@@ -42,6 +42,7 @@ use super::credentials::Env;
 use super::parts::Limits;
 use super::site::{Account, Site, SiteError};
 use super::timeouts::Timeouts;
+use super::watchdog::in_current_job;
 use super::{Body, ErrorKind, Listed, Store, StoreError, StoreFuture};
 
 /// Creates a client. Sends no request.
@@ -149,13 +150,8 @@ impl<P: Protocol> Store for Remote<P> {
             // The upload runs in its own task, so it deletes its parts even if the caller drops this future.
             let (_waiting, dropped) = oneshot::channel();
             let (protocol, plan) = (Arc::clone(&self.protocol), self.limits.plan(body.at_most));
-            let task = tokio::spawn(multipart::upload(
-                protocol,
-                key.to_owned(),
-                body,
-                plan,
-                dropped,
-            ));
+            let upload = multipart::upload(protocol, key.to_owned(), body, plan, dropped);
+            let task = tokio::spawn(in_current_job(upload));
             task.await.map_err(ErrorKind::other)?
         })
     }

@@ -14,14 +14,31 @@ use tokio::sync::{Notify, mpsc};
 use crate::encryption::Keys;
 use crate::{Body, ErrorKind, Listed, Store, StoreFuture};
 
-/// The limit for a job that consists of many requests. It also ends a request whose own retries would take longer.
+/// The limit for a job that consists of many requests. It also ends a request whose retries transfer nothing for this long.
 const MAX_JOB_STALL: Duration = Duration::from_mins(10);
+
+tokio::task_local! {
+    /// The watchdog of the job for which the current request runs. On a slow link, one request can outlast the job's limit,
+    /// so the job must also see the progress within a request.
+    static JOB: Option<Watchdog>;
+}
+
+fn current_job() -> Option<Watchdog> {
+    JOB.try_with(Clone::clone).ok().flatten()
+}
+
+/// Keeps `work` in the caller's job when it is spawned as another task.
+pub(crate) fn in_current_job<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    JOB.scope(current_job(), work)
+}
 
 /// Cancels work that reports no progress for too long. Clones report to the same watchdog.
 #[derive(Clone, Debug)]
 pub struct Watchdog {
     limit: Duration,
     progress: Arc<Notify>,
+    /// The `progress` of the job that the work belongs to.
+    job_progress: Option<Arc<Notify>>,
 }
 
 impl Watchdog {
@@ -29,6 +46,7 @@ impl Watchdog {
         Self {
             limit,
             progress: Arc::default(),
+            job_progress: current_job().map(|job| job.progress),
         }
     }
 
@@ -39,6 +57,9 @@ impl Watchdog {
 
     pub(crate) fn report_progress(&self) {
         self.progress.notify_one();
+        if let Some(job_progress) = &self.job_progress {
+            job_progress.notify_one();
+        }
     }
 
     /// Runs `work` to its end.
@@ -59,7 +80,7 @@ impl Watchdog {
         }
     }
 
-    /// Wraps a store, so that each response and each uploaded piece counts as progress.
+    /// Wraps a store, so that each response and each transferred piece counts as progress.
     pub fn watch(&self, store: Arc<dyn Store>) -> Arc<dyn Store> {
         Arc::new(WatchedStore {
             inner: store,
@@ -77,7 +98,7 @@ struct WatchedStore {
 impl WatchedStore {
     fn report_response<'a, T: 'a>(&'a self, request: StoreFuture<'a, T>) -> StoreFuture<'a, T> {
         Box::pin(async move {
-            let response = request.await;
+            let response = JOB.scope(Some(self.watchdog.clone()), request).await;
             self.watchdog.report_progress();
             response
         })

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use super::protocol::{MultipartUpload, Protocol};
 use super::transport::Call;
 use crate::parts::Plan;
+use crate::watchdog::in_current_job;
 use crate::{Body, ErrorKind, Piece};
 
 /// A server may still store a part whose connection was dropped, which would revive an upload that is aborted at once.
@@ -72,7 +73,9 @@ async fn send<P: Protocol>(
             last_part = content.clone();
         }
         let (protocol, upload, number) = (Arc::clone(protocol), Arc::clone(&upload), parts.count);
-        in_flight.spawn(async move { (number, protocol.put_part(&upload, number, content).await) });
+        in_flight.spawn(in_current_job(async move {
+            (number, protocol.put_part(&upload, number, content).await)
+        }));
         content = parts.next().await?;
         while (content.is_empty() || in_flight.len() >= parallel)
             && let Some(done) = in_flight.join_next().await

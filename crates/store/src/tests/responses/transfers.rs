@@ -180,6 +180,7 @@ async fn an_object_is_read_past_its_listed_size() {
 
 mod timing {
     use super::*;
+    use crate::watchdog::Watchdog;
 
     const PIECE: usize = 32 << 10;
     const PIECES: usize = 12;
@@ -219,8 +220,31 @@ mod timing {
         };
         let store = flags.open_with(&Env::default(), timeouts).unwrap().store;
 
-        let read = store.get("p/a", 0..(PIECE * PIECES) as u64).await;
+        let job = Watchdog::new(Duration::from_secs(4));
+        let store = job.watch(store);
 
-        assert_eq!(read.unwrap().len(), PIECE * PIECES);
+        let read = job.run(store.get("p/a", 0..(PIECE * PIECES) as u64)).await;
+
+        assert_eq!(read.unwrap().unwrap().len(), PIECE * PIECES);
+    }
+
+    #[tokio::test]
+    async fn a_job_continues_while_the_parts_of_its_upload_are_being_sent() {
+        let server = Scripted::start(|_, before| match before {
+            0..12 => (
+                "429 Too Many Requests",
+                "retry-after: 1\r\n".to_owned(),
+                String::new(),
+            ),
+            _ => ok(""),
+        })
+        .await;
+        let job = Watchdog::new(Duration::from_secs(4));
+        let store = job.watch(server.azure().store);
+        let two_parts = Bytes::from(vec![0; 6 << 20]);
+
+        let uploaded = job.run(put_bytes(&*store, "p/a", two_parts)).await;
+
+        assert_eq!(uploaded, Ok(Ok(())));
     }
 }
