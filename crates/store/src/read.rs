@@ -155,12 +155,16 @@ async fn prefetch(
 }
 
 async fn size(store: &dyn Store, key: &str) -> Result<u64, StoreError> {
-    let not_there = || StoreError {
-        verb: "read",
-        object: key.to_owned(),
-        kind: ErrorKind::NotFound,
+    let Some(found) = store.head(key).await? else {
+        // Only a read distinguishes a deleted object from one that has lost its segments.
+        store.get(key, 0..1).await?;
+        return Err(StoreError {
+            verb: "read",
+            object: key.to_owned(),
+            kind: ErrorKind::NotFound,
+        });
     };
-    let found = store.head(key).await?.ok_or_else(not_there)?;
+
     let no_size = || StoreError {
         verb: "read",
         object: key.to_owned(),

@@ -4,11 +4,12 @@
 //! finds those of a killed upload. The manifests of earlier releases reference `.segments/` at the root of the container.
 
 mod listing;
+mod lost_segments;
 
 use std::ops::Range;
 
 use bytes::Bytes;
-use http::Method;
+use http::{Method, Response};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -34,19 +35,10 @@ impl Swift {
             manifest_sizes: ManifestSizes::default(),
         }
     }
+}
 
-    /// Returns whether the segments below `key` are smaller than their object. Ceph does not return a manifest's entries.
-    async fn lacks_segments(&self, key: &str) -> Result<bool, ErrorKind> {
-        let segments = self.list(&format!("{key}/")).await?;
-        // The object is an ordinary one, or its segments are elsewhere.
-        if segments.is_empty() {
-            return Ok(false);
-        }
-
-        let stored: u64 = segments.iter().filter_map(|segment| segment.bytes).sum();
-        let object = self.head(key).await?;
-        Ok(object.bytes.is_some_and(|size| stored < size))
-    }
+fn is_set(response: &Response<Bytes>, name: &str) -> bool {
+    header(response, name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
 fn segment(upload: &MultipartUpload<u64>, number: u32) -> String {
@@ -71,15 +63,13 @@ impl Protocol for Swift {
         )
     }
 
-    /// A server that misses a segment stalls, drops the connection or reports a conflict. An outage looks the same, but a
-    /// restore must not fall back to an older snapshot during an outage, so a failed read checks the segments.
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ErrorKind> {
         let failure = match read_range(&self.http, self.read(Method::GET, key), range).await {
             Ok(content) => return Ok(content),
             Err(failure) => failure,
         };
 
-        if self.lacks_segments(key).await == Ok(true) {
+        if lost_segments::is_cause_of(self, key, &failure).await == Ok(true) {
             return Err(ErrorKind::MissingSegment);
         }
         Err(failure)
@@ -97,10 +87,15 @@ impl Protocol for Swift {
 
     /// A plain deletion would leave the segments, and `multipart-manifest=delete` does not delete an ordinary object.
     async fn delete(&self, key: &str) -> Result<(), ErrorKind> {
-        let found = self.http.send(self.read(Method::HEAD, key)).await?;
+        let is_manifest = match self.http.send(self.read(Method::HEAD, key)).await {
+            Ok(found) => is_set(&found, "x-static-large-object"),
+            // Ceph still lists a manifest that has lost its segments.
+            Err(ErrorKind::NotFound) => false,
+            Err(kind) => return Err(kind),
+        };
+
         let call = Call::new(Method::DELETE, self.url(key));
-        if header(&found, "x-static-large-object").is_some_and(|it| it.eq_ignore_ascii_case("true"))
-        {
+        if is_manifest {
             let call = call
                 .query("multipart-manifest=delete")
                 .header("accept", "application/json")

@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use super::*;
 use crate::local::Local;
 use crate::put::put_bytes;
-use crate::read::ObjectReader;
+use crate::read::{ObjectReader, store_error};
 
 const CONTENT: Bytes = Bytes::from_static(b"abc");
 const MD5_BASE64: &str = "kAFQmDzST7DWlj99KOF/cg==";
@@ -156,6 +156,73 @@ async fn a_lost_segment_is_told_from_an_outage() {
 
         assert_eq!(failure.is_unretrievable(), is_lost, "{failure}");
     }
+}
+
+#[tokio::test]
+async fn an_object_without_listed_segments_is_lost_only_if_openstack_misses_one() {
+    for (segment_status, is_lost) in [
+        ("404 Not Found", true),
+        ("200 OK", false),
+        ("503 Service Unavailable", false),
+    ] {
+        let (_server, location) = swift(move |head| {
+            if head.starts_with("HEAD /segments/1 ") {
+                error(segment_status, "")
+            } else if head.contains("multipart-manifest=get") {
+                let entries = json!([{"name": "/segments/1"}]).to_string();
+                (
+                    "200 OK",
+                    "x-static-large-object: True\r\n".to_owned(),
+                    entries,
+                )
+            } else if head.contains("format=json") {
+                ok("[]")
+            } else {
+                error("409 Conflict", "")
+            }
+        })
+        .await;
+
+        let failure = location.store.get("p/large", 0..10).await.unwrap_err();
+
+        assert_eq!(
+            failure.kind == ErrorKind::MissingSegment,
+            is_lost,
+            "{failure}"
+        );
+    }
+}
+
+/// The responses to the reads are those of Ceph 16.2.
+#[tokio::test]
+async fn an_object_without_listed_segments_is_lost_if_ceph_has_only_its_manifest() {
+    let (server, location) = swift(|head| {
+        if head.contains("large?multipart-manifest=get") {
+            (
+                "200 OK",
+                "x-object-meta-static-large-object: True\r\n".to_owned(),
+                String::new(),
+            )
+        } else {
+            ("404 Not Found", String::new(), "NoSuchKey".to_owned())
+        }
+    })
+    .await;
+
+    for (key, expected) in [
+        ("p/large", ErrorKind::MissingSegment),
+        ("p/deleted", ErrorKind::NotFound),
+    ] {
+        let store = Arc::clone(&location.store);
+        let mut reader = ObjectReader::open(&Handle::current(), store, key.to_owned(), None);
+        let read = tokio::task::spawn_blocking(move || reader.read(&mut [0]));
+
+        let failure = read.await.unwrap().unwrap_err();
+        assert_eq!(store_error(&failure).unwrap().kind, expected);
+    }
+
+    location.store.delete("p/large").await.unwrap();
+    assert_eq!(request_lines(&server, "DELETE"), ["/b/p/large"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
