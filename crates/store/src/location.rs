@@ -118,12 +118,23 @@ impl Location {
     pub async fn listing(&self) -> Result<Listing, StoreError> {
         let (listing, listed) = self.complete_listing().await?;
         let exclusions = self.exclusions(&listed).await?;
+        self.listing_for_restore(listing, &listed, &exclusions)
+            .await
+    }
+
+    /// Turns the result of [`Self::complete_listing`] into that of [`Self::listing`].
+    pub async fn listing_for_restore(
+        &self,
+        listing: Listing,
+        listed: &[Listed],
+        exclusions: &Exclusions,
+    ) -> Result<Listing, StoreError> {
         if let Some(warning) = exclusions.warning() {
             tracing::warn!("{warning}");
         }
 
         let listing = listing.excluding(exclusions.excluded.iter().map(String::as_str));
-        self.require_prefix_above_v2(&listing, &listed)?;
+        self.require_prefix_above_v2(&listing, listed)?;
         let (listing, forged) =
             encrypted::authenticate_records(self.store.as_ref(), listing).await?;
         match forged {

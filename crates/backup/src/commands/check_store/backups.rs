@@ -2,19 +2,51 @@
 //! missing keys. Only `druid verify` reads their content.
 
 use druid_backup_core::leftovers::{Parts, missing_parts};
-use druid_backup_core::listing::{Object, Refusal};
+use druid_backup_core::listing::{Listing, Object, Refusal};
 use druid_common::clock;
-use druid_store::Store;
 use druid_store::encrypted::{check_header, require_keys};
+use druid_store::exclusions::Exclusions;
 use druid_store::location::Location;
+use druid_store::{Listed, Store, StoreError};
 use futures_util::future::try_join_all;
 
 use super::outcome::{Failure, Outcome, warning};
 
 const PARALLEL_READS: usize = 32;
 
-pub(super) async fn check(location: &Location, parts: Parts) -> Outcome {
-    let (listing, store) = (location.listing().await?, location.store.as_ref());
+/// One listing of the store with its tags, which several checks share.
+pub(super) struct StoreContents {
+    location: Location,
+    listed: Vec<Listed>,
+    pub(super) listing: Listing,
+    pub(super) exclusions: Exclusions,
+}
+
+impl StoreContents {
+    pub(super) async fn read(location: Location) -> Result<Self, StoreError> {
+        let (listing, listed) = location.complete_listing().await?;
+        let exclusions = location.exclusions(&listed).await?;
+        Ok(Self {
+            location,
+            listed,
+            listing,
+            exclusions,
+        })
+    }
+}
+
+pub(super) async fn check(contents: &StoreContents, parts: Parts) -> Outcome {
+    let StoreContents {
+        location,
+        listed,
+        listing,
+        exclusions,
+    } = contents;
+    let listing = location
+        .listing_for_restore(listing.clone(), listed, exclusions)
+        .await?;
+
+    let store = location.store.as_ref();
     require_keys(store, &listing).await?;
     listing.require_unambiguous()?;
 

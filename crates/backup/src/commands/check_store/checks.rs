@@ -27,8 +27,9 @@ use jiff::Timestamp;
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 use serde::Serialize;
+use tokio::sync::OnceCell;
 
-use super::backups;
+use super::backups::{self, StoreContents};
 use super::disguise::Disguise;
 use super::outcome::{Failure, Outcome, Warning, warning};
 use crate::restore::copy_object::is_whole;
@@ -101,6 +102,7 @@ pub(super) struct Scratch {
     key: String,
     /// The key of a small object, which is uploaded in one request like a delta snapshot or a timeline record.
     record_key: String,
+    contents: OnceCell<StoreContents>,
     report: StoreReport,
 }
 
@@ -124,6 +126,7 @@ impl Scratch {
             parts,
             key,
             record_key: format!("{prefix}timelines/check-store-{id:016x}"),
+            contents: OnceCell::new(),
             report,
         }
     }
@@ -252,13 +255,15 @@ impl Scratch {
         Ok(summary + self.keys.as_ref().map_or("", |_| ", decrypted"))
     }
 
+    async fn contents(&self) -> Result<&StoreContents, StoreError> {
+        let location = self.location.clone().with_keys(self.keys.as_ref());
+        self.contents
+            .get_or_try_init(|| StoreContents::read(location))
+            .await
+    }
+
     async fn tags(&self) -> Outcome {
-        let listed = self
-            .location
-            .store
-            .list(&self.location.prefix.to_list())
-            .await?;
-        if let Some(unreadable) = self.location.exclusions(&listed).await?.warning() {
+        if let Some(unreadable) = self.contents().await?.exclusions.warning() {
             return warning(unreadable);
         }
 
@@ -278,7 +283,7 @@ impl Scratch {
         };
 
         // Once a store has records, every restore by the sidecar adds one.
-        let (listing, _) = self.location.complete_listing().await?;
+        let listing = &self.contents().await?.listing;
         if listing.timelines().has_records() || !matches!(error.kind, ErrorKind::Denied(_)) {
             return Err(error.into());
         }
@@ -288,11 +293,7 @@ impl Scratch {
     }
 
     async fn backups(&self) -> Outcome {
-        backups::check(
-            &self.location.clone().with_keys(self.keys.as_ref()),
-            self.parts,
-        )
-        .await
+        backups::check(self.contents().await?, self.parts).await
     }
 
     async fn versioning(&mut self) -> Outcome {
