@@ -1,60 +1,75 @@
-//! Garbage collection: deletes the objects that [`druid_backup_core::retention`] and [`druid_backup_core::leftovers`]
-//! select.
+//! Garbage collection: the only code that deletes a backup without a user's request.
+//!
+//! **Invariant: a snapshot is deleted only if it has expired, and a full snapshot that a restore can use stays in its place.**
+//!
+//! [`retention::decide`] selects the expired snapshots from the listing. A listing does not show whether the remaining
+//! snapshots can be restored, so a run checks that first. Each check can only remove candidates, and a check that the store does
+//! not answer ends the run before its first deletion. An expired snapshot is kept:
+//!
+//! 1. while it is locked (`deletion`),
+//! 2. if it has expired only because of a full snapshot that is, or may be, excluded from restores (`exclusions`),
+//! 3. if its encryption key is missing (`encryption`),
+//! 4. if it belongs to a failed restore, unless the whole newest chain is intact,
+//! 5. until the full snapshot that replaces it was downloaded and has the right checksum (`integrity`).
+//!
+//! A run deletes the snapshots in the order of the retention decision, which is safe to interrupt. It then deletes leftover upload
+//! parts and obsolete timeline records.
+//!
+//! Backups continue during a run. The run deletes only objects of its own listing, and relies only on snapshots of that listing,
+//! so a later upload affects neither.
 
+mod deletion;
+mod encryption;
 mod exclusions;
+mod integrity;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use druid_backup_core::leftovers::{self, Parts};
-use druid_backup_core::listing::{Listing, Object};
-use druid_backup_core::locks::Locks;
-use druid_backup_core::names::{Key, Kind};
+use druid_backup_core::listing::Listing;
+use druid_backup_core::names::Key;
 use druid_backup_core::retention::{self, Clocks, Policy};
-use druid_store::encrypted::{check_header, lacks_key};
 use druid_store::location::Location;
 use druid_store::watchdog::Watchdog;
-use druid_store::{ErrorKind, Listed, Store, StoreError};
+use druid_store::{Listed, StoreError};
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-use crate::restore::copy_object::is_whole;
-use crate::restore::read::ReadError;
+use self::deletion::Deleter;
+pub use self::deletion::{CollectedKind, Round};
+use self::integrity::IntegrityChecks;
 
-/// The `kind` label of `etcdbr_snapshot_gc_total`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum CollectedKind {
-    Full,
-    Delta,
-    /// A part of an upload.
-    Part,
-}
-
-/// The result of a garbage collection run.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Round {
-    pub deleted: BTreeMap<CollectedKind, u64>,
-    pub failed: BTreeMap<CollectedKind, u64>,
-    /// Number of objects skipped because they are still immutable.
-    pub immutable: u64,
-    /// The newest full snapshot, if it is corrupt.
-    pub corrupt_base: Option<Key>,
-    /// The last error.
-    pub error: Option<StoreError>,
-}
-
-/// A run stops after this many errors. The next run handles the remaining objects.
-const MAX_ERRORS: u64 = 5;
-
-/// The garbage collector of one store.
+/// The garbage collector of one store. Its state only saves requests and time, so a restart may lose it.
 #[derive(Debug)]
 pub struct Collector {
     policy: Policy,
     parts: Parts,
-    /// Whether each snapshot that was read is intact. One whose size changes is read again.
-    verified: BTreeMap<Object, bool>,
-    /// The store's time of its latest upload, and when that upload was first listed.
-    store_time: Option<(Timestamp, Instant)>,
-    locks: Locks,
+    integrity: IntegrityChecks,
+    deleter: Deleter,
+    latest_upload: Option<LatestUpload>,
+}
+
+/// A reading of the store's clock.
+#[derive(Clone, Copy, Debug)]
+struct LatestUpload {
+    store_time: Timestamp,
+    first_listed: Instant,
+}
+
+/// The store at the start of a run.
+struct ListedStore<'a> {
+    location: &'a Location,
+    listing: &'a Listing,
+    /// The metadata of all objects, sorted by key.
+    objects: Vec<Listed>,
+    clocks: Clocks,
+}
+
+impl ListedStore<'_> {
+    fn object(&self, key: &str) -> Option<&Listed> {
+        let found = self.objects.binary_search_by(|it| it.key.as_str().cmp(key));
+        self.objects.get(found.ok()?)
+    }
 }
 
 impl Collector {
@@ -62,9 +77,9 @@ impl Collector {
         Self {
             policy,
             parts,
-            verified: BTreeMap::new(),
-            store_time: None,
-            locks: Locks::default(),
+            integrity: IntegrityChecks::default(),
+            deleter: Deleter::default(),
+            latest_upload: None,
         }
     }
 
@@ -80,275 +95,236 @@ impl Collector {
         &mut self,
         location: &Location,
         listing: &Listing,
-        listed: Vec<Listed>,
+        mut objects: Vec<Listed>,
         now: Timestamp,
     ) -> Result<Round, StoreError> {
+        objects.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         let watchdog = Watchdog::for_job();
-        let location = location.watched_by(&watchdog);
-        let round = self.collect(&location, listing, listed, now);
+        let listed = ListedStore {
+            location: &location.watched_by(&watchdog),
+            listing,
+            objects,
+            clocks: self.read_clocks(listing, now),
+        };
 
-        watchdog.run(round).await.map_err(|kind| StoreError {
+        let finished = watchdog.run(self.collect(&listed)).await;
+        finished.map_err(|kind| StoreError {
             verb: "collect garbage in",
             object: location.address.clone(),
             kind,
         })?
     }
 
-    async fn collect(
-        &mut self,
-        location: &Location,
-        listing: &Listing,
-        mut listed: Vec<Listed>,
-        now: Timestamp,
-    ) -> Result<Round, StoreError> {
-        let (Location { store, prefix, .. }, clocks) = (location, self.clocks(listing, now));
-        let snapshots: BTreeSet<&Object> = listing.all_snapshots().collect();
-        self.verified.retain(|it, _| snapshots.contains(it));
-        listed.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-        let is_locked =
-            |it: &Key| find(&listed, &it.to_string()).is_some_and(|it| self.is_locked(it, now));
-        let expired = retention::decide(listing, &self.policy, clocks).into_iter();
-        let (skipped, mut expired): (Vec<Key>, Vec<Key>) =
-            expired.map(|it| it.key).partition(is_locked);
-        if !expired.is_empty() {
-            expired = self
-                .deletable(location, listing, &listed, expired, clocks)
-                .await?;
-        }
-        let mut absent = None;
-        let uploaded = |it: &Key| find(&listed, &it.to_string())?.uploaded;
-        for part in leftovers::decide(listing, self.parts, uploaded, clocks.earlier()) {
-            // Swift's listings can lag, and a snapshot that they omit still needs its parts.
-            let mut snapshot = part.clone();
-            snapshot.part = None;
-            if self.parts == Parts::Copied
-                || absent.as_ref() == Some(&snapshot)
-                || store.head(&snapshot.to_string()).await?.is_none()
-            {
-                absent = Some(snapshot);
-                expired.push(part);
-            }
-        }
-        let mut round = self.delete_all(store.as_ref(), &listed, expired, now).await;
-        round.immutable += skipped.len() as u64;
-        let base = listing
-            .tail()
-            .0
-            .filter(|it| self.verified.get(it) == Some(&false));
-        round.corrupt_base = base.map(|it| it.key.clone());
-        for timeline in retention::obsolete_records(listing) {
-            if let Some(record) = find(&listed, &timeline.record_key(prefix))
-                && let Err(error) = self.delete(store.as_ref(), record, now).await
-            {
-                tracing::debug!(%error, "garbage collection failed to delete a timeline record");
-            }
-        }
+    async fn collect(&mut self, listed: &ListedStore<'_>) -> Result<Round, StoreError> {
+        self.integrity.forget_unlisted(listed.listing);
+
+        let expired = retention::decide(listed.listing, &self.policy, listed.clocks);
+        let (locked, candidates): (Vec<Key>, Vec<Key>) = expired
+            .into_iter()
+            .map(|deletion| deletion.key)
+            .partition(|key| self.is_locked(listed, key));
+
+        let mut garbage = self.deletable_snapshots(listed, candidates).await?;
+        garbage.extend(self.deletable_parts(listed).await?);
+
+        let mut round = Round {
+            immutable: locked.len() as u64,
+            corrupt_base: self.integrity.corrupt_newest_full(listed.listing),
+            ..Round::default()
+        };
+        self.delete_garbage(listed, &garbage, &mut round).await;
+        self.delete_obsolete_records(listed).await;
         Ok(round)
     }
 
-    /// Returns the `expired` snapshots that no restore needs, given which of the others are excluded or corrupt.
-    async fn deletable(
-        &mut self,
-        location: &Location,
-        listing: &Listing,
-        listed: &[Listed],
-        mut expired: Vec<Key>,
-        clocks: Clocks,
-    ) -> Result<Vec<Key>, StoreError> {
-        let mut usable =
-            exclusions::without_excluded_fulls(location, listing, listed, clocks).await?;
-        let deletable =
-            retention::deletable_despite_exclusions(listing, &usable, &self.policy, clocks);
-        expired.retain(|key| deletable.contains(key));
-        let mut expired = deletable_with_keys(location.store.as_ref(), listing, expired).await?;
-
-        let is_of_failed_restore = |key: &Key| retention::is_of_failed_restore(listing, key);
-        if expired.iter().any(is_of_failed_restore) {
-            let excluded = location.exclusions(listed).await?.excluded;
-            let restorable = listing.without(|key| excluded.contains(&key.to_string()));
-            if !self.is_newest_chain_intact(location, &restorable).await? {
-                expired.retain(|key| !is_of_failed_restore(key));
-            }
+    /// A store shows its time only as the upload times of objects. The latest one, plus the time since it was first listed, is a
+    /// lower bound that does not depend on the host's date.
+    fn read_clocks(&mut self, listing: &Listing, host: Timestamp) -> Clocks {
+        if listing.latest_upload() != self.latest_upload.map(|upload| upload.store_time) {
+            self.latest_upload = listing.latest_upload().map(|store_time| LatestUpload {
+                store_time,
+                first_listed: Instant::now(),
+            });
         }
 
-        while !expired.is_empty() {
-            let deletable =
-                retention::deletable_despite_exclusions(listing, &usable, &self.policy, clocks);
-            expired.retain(|it| deletable.contains(it));
-            match retention::successor(&usable, &expired).filter(|_| !expired.is_empty()) {
-                Some(full) if self.is_intact(location, full).await? => break,
-                Some(full) => usable = usable.without(|key| *key == full.key),
-                None => expired.clear(),
-            }
-        }
-        Ok(expired)
-    }
-
-    async fn is_newest_chain_intact(
-        &mut self,
-        location: &Location,
-        usable: &Listing,
-    ) -> Result<bool, StoreError> {
-        let Ok(chain) = usable.newest() else {
-            return Ok(false);
-        };
-
-        let deltas: Vec<&Object> = chain.deltas.iter().map(|delta| &delta.object).collect();
-        for snapshot in deltas.into_iter().chain([&chain.base]) {
-            if !self.is_intact(location, snapshot).await? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    fn clocks(&mut self, listing: &Listing, host: Timestamp) -> Clocks {
-        if listing.latest_upload() != self.store_time.map(|it| it.0) {
-            self.store_time = listing.latest_upload().map(|it| (it, Instant::now()));
-        }
-        let store = self
-            .store_time
-            .and_then(|(upload, listed)| upload.checked_add(listed.elapsed()).ok());
+        let store = self.latest_upload.and_then(|upload| {
+            let elapsed = upload.first_listed.elapsed();
+            upload.store_time.checked_add(elapsed).ok()
+        });
         Clocks {
             host,
             store: store.unwrap_or(host),
         }
     }
 
-    /// Downloads a snapshot once, and verifies its checksum.
-    async fn is_intact(
-        &mut self,
-        location: &Location,
-        snapshot: &Object,
-    ) -> Result<bool, StoreError> {
-        if let Some(known) = self.verified.get(snapshot) {
-            return Ok(*known);
-        }
-        match is_whole(location.allowing_unauthenticated(), snapshot.clone()).await {
-            Ok(Ok(is_intact)) => {
-                if !is_intact {
-                    tracing::error!(object = %snapshot.key, "snapshot is corrupt; garbage collection keeps the snapshots that it would replace");
-                }
-                self.verified.insert(snapshot.clone(), is_intact);
-                Ok(is_intact)
-            }
-            Ok(Err(ReadError::Store(error)))
-                if error.key_error().is_none() && !error.is_archived() =>
-            {
-                Err(error)
-            }
-            Ok(Err(_)) | Err(_) => Ok(false),
-        }
+    fn is_locked(&self, listed: &ListedStore<'_>, key: &Key) -> bool {
+        let object = listed.object(&key.to_string());
+        object.is_some_and(|object| self.deleter.is_locked(object, listed.clocks.host))
     }
 
-    fn is_locked(&self, object: &Listed, now: Timestamp) -> bool {
-        object.immutable_until > Some(now)
-            || self.locks.postpones(&object.key, object.uploaded, now)
+    /// Returns the expired `candidates` that no restore needs.
+    async fn deletable_snapshots(
+        &mut self,
+        listed: &ListedStore<'_>,
+        mut candidates: Vec<Key>,
+    ) -> Result<Vec<Key>, StoreError> {
+        // The checks cost requests, and most runs have nothing to delete.
+        if candidates.is_empty() {
+            return Ok(candidates);
+        }
+        let ListedStore {
+            location,
+            listing,
+            objects,
+            clocks,
+        } = listed;
+
+        let usable =
+            exclusions::without_excluded_fulls(location, listing, objects, *clocks).await?;
+        self.spare_needed_snapshots(listed, &usable, &mut candidates);
+
+        let store = location.store.as_ref();
+        encryption::require_accepted_newest_full(store, listing).await?;
+        encryption::spare_snapshots_without_key(store, listing, &mut candidates).await?;
+
+        self.spare_unreplaced_failed_restores(listed, &mut candidates)
+            .await?;
+        self.replaced_by_intact_full(listed, usable, candidates)
+            .await
     }
 
-    /// Returns `false` if the object is locked.
-    async fn delete(
+    /// Applies the policy again, and counts only the `usable` snapshots, so that the others displace no backup.
+    fn spare_needed_snapshots(
+        &self,
+        listed: &ListedStore<'_>,
+        usable: &Listing,
+        candidates: &mut Vec<Key>,
+    ) {
+        let deletable = retention::deletable_despite_exclusions(
+            listed.listing,
+            usable,
+            &self.policy,
+            listed.clocks,
+        );
+        candidates.retain(|key| deletable.contains(key));
+    }
+
+    /// The snapshot of a failed restore expires early, and can be newer than every other full snapshot. Deltas then replace it,
+    /// so they must be intact too.
+    async fn spare_unreplaced_failed_restores(
         &mut self,
-        store: &dyn Store,
-        object: &Listed,
-        now: Timestamp,
-    ) -> Result<bool, StoreError> {
-        if self.is_locked(object, now) {
-            return Ok(false);
+        listed: &ListedStore<'_>,
+        candidates: &mut Vec<Key>,
+    ) -> Result<(), StoreError> {
+        let ListedStore {
+            location,
+            listing,
+            objects,
+            ..
+        } = listed;
+        let is_of_failed_restore = |key: &Key| retention::is_of_failed_restore(listing, key);
+        if !candidates.iter().any(is_of_failed_restore) {
+            return Ok(());
         }
-        match store.delete(&object.key).await {
-            Err(error) if matches!(error.kind, ErrorKind::Immutable(_)) => {
-                let until = store
-                    .head(&object.key)
-                    .await
-                    .ok()
-                    .and_then(|it| it?.immutable_until);
-                self.locks
-                    .refused(object.key.clone(), object.uploaded, until, now);
-                Ok(false)
+
+        let excluded = location.exclusions(objects).await?.excluded;
+        let restorable = listing.without(|key| excluded.contains(&key.to_string()));
+        if !self
+            .integrity
+            .is_newest_chain_intact(location, &restorable)
+            .await?
+        {
+            candidates.retain(|key| !is_of_failed_restore(key));
+        }
+        Ok(())
+    }
+
+    /// Verifies the full snapshot that restores depend on once the `candidates` are gone. If that successor is not intact, it
+    /// counts as excluded, which can spare candidates and selects another successor. Without a successor, nothing is deletable.
+    async fn replaced_by_intact_full(
+        &mut self,
+        listed: &ListedStore<'_>,
+        mut usable: Listing,
+        mut candidates: Vec<Key>,
+    ) -> Result<Vec<Key>, StoreError> {
+        while !candidates.is_empty()
+            && let Some(successor) = retention::successor(&usable, &candidates)
+        {
+            if self.integrity.is_intact(listed.location, successor).await? {
+                return Ok(candidates);
             }
-            result => result.map(|()| true),
+
+            usable = usable.without(|key| *key == successor.key);
+            self.spare_needed_snapshots(listed, &usable, &mut candidates);
         }
+        Ok(Vec::new())
     }
 
-    async fn delete_all(
+    /// Returns the upload parts that no snapshot needs.
+    ///
+    /// On Swift, the parts are the content of their snapshot, and a listing can lag. A snapshot that the listing omits still
+    /// needs its parts, so a request for the snapshot itself must confirm its absence.
+    async fn deletable_parts(&self, listed: &ListedStore<'_>) -> Result<Vec<Key>, StoreError> {
+        let upload_time = |part: &Key| listed.object(&part.to_string())?.uploaded;
+        let leftovers = leftovers::decide(
+            listed.listing,
+            self.parts,
+            upload_time,
+            listed.clocks.earlier(),
+        );
+        if self.parts == Parts::Copied {
+            return Ok(leftovers);
+        }
+
+        let mut by_snapshot = BTreeMap::<Key, Vec<Key>>::new();
+        for part in leftovers {
+            let mut snapshot = part.clone();
+            snapshot.part = None;
+            by_snapshot.entry(snapshot).or_default().push(part);
+        }
+
+        let store = &listed.location.store;
+        let mut orphans = Vec::new();
+        for (snapshot, parts) in by_snapshot {
+            if store.head(&snapshot.to_string()).await?.is_none() {
+                orphans.extend(parts);
+            }
+        }
+        Ok(orphans)
+    }
+
+    async fn delete_garbage(
         &mut self,
-        store: &dyn Store,
-        listed: &[Listed],
-        keys: Vec<Key>,
-        now: Timestamp,
-    ) -> Round {
-        let mut round = Round::default();
-        for key in keys {
-            let counted = match (key.part, key.name.kind()) {
-                (Some(_), _) => CollectedKind::Part,
-                (None, Kind::Full) => CollectedKind::Full,
-                (None, Kind::Delta { .. }) => CollectedKind::Delta,
-            };
-            let Some(object) = find(listed, &key.to_string()) else {
+        listed: &ListedStore<'_>,
+        garbage: &[Key],
+        round: &mut Round,
+    ) {
+        let store = listed.location.store.as_ref();
+        for key in garbage {
+            let Some(object) = listed.object(&key.to_string()) else {
                 continue;
             };
-            match self.delete(store, object, now).await {
-                Ok(true) => {
-                    tracing::info!(%key, "garbage collection deleted an object");
-                    *round.deleted.entry(counted).or_default() += 1;
-                }
-                Ok(false) => round.immutable += 1,
-                Err(error) => {
-                    tracing::warn!(%error, "garbage collection failed to delete an object");
-                    *round.failed.entry(counted).or_default() += 1;
-                    round.error = Some(error);
-                    if round.failed.values().sum::<u64>() >= MAX_ERRORS {
-                        break;
-                    }
-                }
+
+            let result = self.deleter.delete(store, object, listed.clocks.host).await;
+            round.record(key, result);
+            if round.has_too_many_errors() {
+                break;
             }
         }
-        round
     }
-}
 
-fn find<'a>(sorted: &'a [Listed], key: &str) -> Option<&'a Listed> {
-    sorted.get(
-        sorted
-            .binary_search_by(|it| it.key.as_str().cmp(key))
-            .ok()?,
-    )
-}
+    /// The listing precedes this run's deletions, so a record outlives the last snapshot of its timeline by one run. A leftover
+    /// record is harmless, so a failure is only logged.
+    async fn delete_obsolete_records(&mut self, listed: &ListedStore<'_>) {
+        let Location { store, prefix, .. } = listed.location;
+        let now = listed.clocks.host;
 
-/// Removes the snapshots whose key is missing, because the configured key may be the wrong one. Fails unless a restore
-/// would accept the full snapshot that supersedes the others.
-async fn deletable_with_keys(
-    store: &dyn Store,
-    listing: &Listing,
-    expired: Vec<Key>,
-) -> Result<Vec<Key>, StoreError> {
-    if let Some(base) = listing.bases().find(|it| it.readable()) {
-        let checked = check_header(store, &base.key).await?;
-        checked.map_err(|failure| StoreError {
-            verb: "read",
-            object: base.key.to_string(),
-            kind: ErrorKind::Other(failure.to_string()),
-        })?;
-    }
-    let (mut deletable, mut kept) = (Vec::new(), 0_usize);
-    let empty: BTreeSet<&Key> = listing
-        .all_snapshots()
-        .filter(|it| !it.readable())
-        .map(|it| &it.key)
-        .collect();
-    for key in expired {
-        if !empty.contains(&key) && lacks_key(store, &key).await? {
-            kept += 1;
-        } else {
-            deletable.push(key);
+        for timeline in retention::obsolete_records(listed.listing) {
+            if let Some(record) = listed.object(&timeline.record_key(prefix))
+                && let Err(error) = self.deleter.delete(store.as_ref(), record, now).await
+            {
+                tracing::debug!(%error, "garbage collection failed to delete a timeline record");
+            }
         }
     }
-    if kept > 0 {
-        tracing::warn!(
-            snapshots = kept,
-            "garbage collection keeps expired snapshots whose encryption key is missing; `druid inspect` lists the keys"
-        );
-    }
-    Ok(deletable)
 }
