@@ -33,6 +33,17 @@ pub fn boolean(text: &str) -> Result<bool, &'static str> {
     text::boolean(text).ok_or("expected true or false")
 }
 
+/// The position and the cause of a YAML error. It omits the parser's error, which may quote a secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct YamlError(String);
+
+impl From<Error> for YamlError {
+    fn from(error: Error) -> Self {
+        Self(place_in_yaml(&error))
+    }
+}
+
 pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     yaml_as(text, Options::default())
 }

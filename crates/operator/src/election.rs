@@ -8,6 +8,7 @@ use jiff::SignedDuration;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::{Api, PostParams};
+use thiserror::Error;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -55,6 +56,14 @@ pub(crate) fn start(
     Election { leads, task }
 }
 
+#[derive(Debug, Error)]
+enum LeaseRequestError {
+    #[error(transparent)]
+    Api(Box<kube::Error>),
+    #[error("no response within {} s", REQUEST_TIMEOUT.as_secs())]
+    TimedOut,
+}
+
 struct Candidate {
     api: Api<Lease>,
     name: String,
@@ -90,7 +99,7 @@ impl Candidate {
         let begun = self.moment();
         let read = match within(self.api.get_opt(&self.name)).await {
             Ok(read) => read,
-            Err(why) => return self.failed(&why),
+            Err(error) => return self.failed(&error),
         };
         let version = read
             .as_ref()
@@ -107,18 +116,22 @@ impl Candidate {
                 }
                 step
             }
-            Err(why) => self.failed(&why),
+            Err(error) => self.failed(&error),
         }
     }
 
-    fn failed(&self, why: &str) -> Step {
-        tracing::warn!(lease = %self.name, why, "failed to acquire or renew the leader election Lease");
+    fn failed(&self, error: &LeaseRequestError) -> Step {
+        tracing::warn!(lease = %self.name, why = error.to_string(), "failed to acquire or renew the leader election Lease");
         let over = self.campaign.failed(self.moment());
         over.unwrap_or(Step::Stand)
     }
 
     /// Creates the Lease, or replaces it if it still has the resource version that was read.
-    async fn write(&self, held: &LeaderRecord, version: Option<String>) -> Result<(), String> {
+    async fn write(
+        &self,
+        held: &LeaderRecord,
+        version: Option<String>,
+    ) -> Result<(), LeaseRequestError> {
         let lease = lease(&self.name, held, version);
         let params = PostParams::default();
         if lease.metadata.resource_version.is_some() {
@@ -143,10 +156,18 @@ impl Candidate {
                 version
             }
             Ok(None) => return,
-            Err(why) => return tracing::warn!(why, "failed to release the leader election Lease"),
+            Err(error) => {
+                return tracing::warn!(
+                    why = error.to_string(),
+                    "failed to release the leader election Lease"
+                );
+            }
         };
-        if let Err(why) = self.write(&free, version).await {
-            tracing::warn!(why, "failed to release the leader election Lease");
+        if let Err(error) = self.write(&free, version).await {
+            tracing::warn!(
+                why = error.to_string(),
+                "failed to release the leader election Lease"
+            );
         }
     }
 
@@ -158,13 +179,10 @@ impl Candidate {
     }
 }
 
-async fn within<T>(call: impl Future<Output = kube::Result<T>>) -> Result<T, String> {
+async fn within<T>(call: impl Future<Output = kube::Result<T>>) -> Result<T, LeaseRequestError> {
     match tokio::time::timeout(REQUEST_TIMEOUT, call).await {
-        Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err(format!(
-            "no response within {} s",
-            REQUEST_TIMEOUT.as_secs()
-        )),
+        Ok(answer) => answer.map_err(|error| LeaseRequestError::Api(Box::new(error))),
+        Err(_) => Err(LeaseRequestError::TimedOut),
     }
 }
 

@@ -183,7 +183,7 @@ impl Host {
                     let leads = leader(&clients).await;
                     leads
                         .map(|(_, client)| client.clone())
-                        .ok_or_else(|| "the cluster has no leader".to_owned())
+                        .ok_or_else(|| "the cluster has no leader".into())
                 });
                 Ok(())
             }

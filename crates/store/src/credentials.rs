@@ -147,7 +147,7 @@ struct Fields {
     path: PathBuf,
     in_one_file: bool,
     /// Read errors are deferred until a field is used, because the directory may contain unrelated files.
-    values: BTreeMap<String, Result<String, String>>,
+    values: BTreeMap<String, std::io::Result<String>>,
 }
 
 impl Fields {
@@ -247,8 +247,7 @@ impl Fields {
         let mut values = BTreeMap::new();
         for file in files {
             if let Some(name) = file.file_name().and_then(|it| it.to_str()) {
-                let value = text::read(&file).map_err(|error| error.to_string());
-                values.insert(name.to_owned(), value);
+                values.insert(name.to_owned(), text::read(&file));
             }
         }
         Ok(Self {
@@ -267,10 +266,10 @@ impl Fields {
         match found {
             None => Ok(None),
             Some((_, Ok(value))) => Ok(Some(value)),
-            Some((name, Err(why))) => Err(CredentialError::Unreadable {
+            Some((name, Err(error))) => Err(CredentialError::Unreadable {
                 variable: self.variable.clone(),
                 path: self.path.join(name),
-                why: why.clone(),
+                why: error.to_string(),
             }),
         }
     }

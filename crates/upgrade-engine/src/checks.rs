@@ -116,6 +116,11 @@ enum Stage {
     Ended(Hashes, Timestamp),
 }
 
+/// The comparison has no result yet.
+struct StillComparing {
+    progress: String,
+}
+
 impl Checks {
     /// Returns the requested reads. While a comparison is running, returns its progress instead.
     pub async fn read(&mut self, needs: &Needs, subject: Subject, reads: &impl Reads) -> DeepReads {
@@ -125,7 +130,7 @@ impl Checks {
             return DeepReads::Comparing(progress);
         }
         let found = self.read_or_start(needs, subject, reads).await;
-        found.unwrap_or_else(DeepReads::Comparing)
+        found.unwrap_or_else(|running| DeepReads::Comparing(running.progress))
     }
 
     async fn read_or_start(
@@ -133,7 +138,7 @@ impl Checks {
         needs: &Needs,
         subject: Subject,
         reads: &impl Reads,
-    ) -> Result<DeepReads, String> {
+    ) -> Result<DeepReads, StillComparing> {
         Ok(match needs {
             Needs::Nothing => DeepReads::Nothing,
             Needs::Data => DeepReads::Data(self.hashes(None, subject, reads).await?),
@@ -168,7 +173,7 @@ impl Checks {
         restarted: Option<&MemberName>,
         subject: Subject,
         reads: &impl Reads,
-    ) -> Result<Hashes, String> {
+    ) -> Result<Hashes, StillComparing> {
         let responding = reads.seen().answers().map(|(_, status)| status.id);
         let scope = (restarted.cloned(), responding.collect());
         self.0.take_if(|it| it.scope != scope);
@@ -186,7 +191,7 @@ impl Checks {
             .wait_for(|it| matches!(it, Stage::Ended(..)));
         drop(tokio::time::timeout(FOREGROUND_WAIT, ended).await);
         match comparison.stage() {
-            Stage::Running(progress) => Err(progress),
+            Stage::Running(progress) => Err(StillComparing { progress }),
             Stage::Ended(hashes, _) => {
                 comparison.is_delivered = true;
                 Ok(hashes)

@@ -211,18 +211,27 @@ async fn requests<S: Service>(
     let _ = serving.await;
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum BodyError {
+    /// The body is too long, or the connection has failed.
+    #[error(transparent)]
+    Read(Box<dyn std::error::Error + Send + Sync>),
+    #[error("timed out reading the request body")]
+    TimedOut,
+}
+
 /// Reads a request body. The connection counts as idle meanwhile, so a slow sender cannot block other clients.
 pub async fn body(
     request: Request<Incoming>,
     longest: usize,
     deadline: Duration,
-) -> Result<Bytes, String> {
+) -> Result<Bytes, BodyError> {
     let busy = request.extensions().get::<Busy>().cloned();
     let _waiting = busy.as_ref().map(Busy::wait);
     let body = body_budget::collect(request.into_body(), longest);
     match tokio::time::timeout(deadline, body).await {
-        Ok(body) => body.map_err(|error| error.to_string()),
-        Err(_) => Err("timed out reading the request body".to_owned()),
+        Ok(body) => body.map_err(BodyError::Read),
+        Err(_) => Err(BodyError::TimedOut),
     }
 }
 

@@ -80,7 +80,7 @@ impl Webhook {
         }
         let body = match serve::body(request, MAX_BODY_BYTES, DEADLINE).await {
             Ok(body) => body,
-            Err(why) => return self.malformed(&why),
+            Err(error) => return self.malformed(&error.to_string()),
         };
         match AdmissionRequest::read(&body) {
             Ok(request) => json(&self.review(&request).await),

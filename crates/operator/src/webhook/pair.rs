@@ -7,10 +7,10 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use druid_api::names;
-use druid_common::web::certificates::{self, certificates};
+use druid_common::web::certificates::{self, Unreadable, certificates};
 use druid_common::web::serve::tls;
 use druid_operator_core::webhook::certificate::{Authority, CertificateSecret, Pair, Terms};
-use druid_util::certificate::not_after;
+use druid_util::certificate::{NoCertificate, not_after};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
@@ -23,6 +23,7 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use thiserror::Error;
 use tokio_rustls::TlsAcceptor;
 
 /// The keys of the Secret.
@@ -100,37 +101,55 @@ pub(super) fn read(
     }
     match parse(secret, names, now) {
         Ok((pair, acceptor)) => (CertificateSecret::Pair(pair), Some(acceptor)),
-        Err(why) => (CertificateSecret::Unusable(why), None),
+        Err(error) => (CertificateSecret::Unusable(error.to_string()), None),
     }
+}
+
+#[derive(Debug, Error)]
+enum InvalidSecret {
+    #[error("the Secret has no key {0}")]
+    MissingEntry(&'static str),
+    #[error("{CERTIFICATE}: {0}")]
+    Chain(#[source] Unreadable),
+    #[error("{CERTIFICATE} must contain one certificate followed by its CA")]
+    ChainLength,
+    #[error("{CERTIFICATE}: {0}")]
+    Certificate(#[from] NoCertificate),
+    #[error("{CA_BUNDLE} does not contain the CA of {CERTIFICATE}")]
+    CaNotInBundle,
+    #[error("{KEY}: {0}")]
+    PrivateKey(#[source] Unreadable),
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
 }
 
 fn parse(
     secret: &Secret,
     names: &BTreeSet<String>,
     now: Timestamp,
-) -> Result<(Pair, TlsAcceptor), String> {
-    let value = |key: &str| {
-        let data = secret.data.as_ref().and_then(|it| it.get(key));
-        data.map(|it| it.0.as_slice())
-            .ok_or_else(|| format!("the Secret has no key {key}"))
+) -> Result<(Pair, TlsAcceptor), InvalidSecret> {
+    let value = |key: &'static str| {
+        let entry = secret.data.as_ref().and_then(|data| data.get(key));
+        entry
+            .map(|bytes| bytes.0.as_slice())
+            .ok_or(InvalidSecret::MissingEntry(key))
     };
-    let chain =
-        certificates(value(CERTIFICATE)?).map_err(|error| format!("{CERTIFICATE}: {error}"))?;
+
+    let chain = certificates(value(CERTIFICATE)?).map_err(InvalidSecret::Chain)?;
     let [leaf, authority] = chain.as_slice() else {
-        return Err(format!(
-            "{CERTIFICATE} must contain one certificate followed by its CA"
-        ));
+        return Err(InvalidSecret::ChainLength);
     };
-    let (leaf, authority) = (leaf.clone(), authority.to_vec());
-    let expires = not_after(&leaf).map_err(|error| format!("{CERTIFICATE}: {error}"))?;
+    let leaf = leaf.clone();
+    let authority = authority.to_vec();
+    let expires = not_after(&leaf)?;
+
     let bundle = authorities(value(CA_BUNDLE)?);
     if !bundle.iter().any(|it| it.der == authority) {
-        return Err(format!(
-            "{CA_BUNDLE} does not contain the CA of {CERTIFICATE}"
-        ));
+        return Err(InvalidSecret::CaNotInBundle);
     }
-    let key = certificates::key(value(KEY)?).map_err(|it| format!("{KEY}: {it}"))?;
-    let acceptor = tls::acceptor(chain, key).map_err(|it| it.to_string())?;
+
+    let key = certificates::key(value(KEY)?).map_err(InvalidSecret::PrivateKey)?;
+    let acceptor = tls::acceptor(chain, key)?;
     let pair = Pair {
         names: valid_names(&leaf, &authority, names, now),
         certificate: leaf.to_vec(),

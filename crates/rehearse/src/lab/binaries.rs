@@ -19,7 +19,7 @@ use nix::unistd::Pid;
 use thiserror::Error;
 use tokio::process::Command;
 
-use copies::Copies;
+use copies::{Copies, UnpackError};
 
 /// The value of `--etcd`: a version and its binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,7 +121,7 @@ pub(crate) enum BinaryError {
     },
     /// `druid-etcd` failed to unpack its binaries.
     #[error("cannot extract etcd: {0}; set --dir to a directory with 50 MB of free space")]
-    Copies(String),
+    Copies(#[source] UnpackError),
     /// `--version` timed out.
     #[error("{origin}: `{path} --version` did not respond within {} s; is it etcd?", after.as_secs_f64())]
     Silent {

@@ -18,7 +18,7 @@ use druid_backup::meter::Channel;
 use druid_backup::restore::progress::{BesideEtcd, Observer, Unobserved};
 use druid_backup::restore::read;
 use druid_backup_core::listing::Object;
-use druid_backup_core::names::Prefix;
+use druid_backup_core::names::{NameError, Prefix};
 use druid_backup_core::timeline::Timeline;
 use druid_etcd::Client;
 use druid_store::Store;
@@ -26,6 +26,7 @@ use druid_store::codec::Packing;
 use druid_store::local::Local;
 use druid_store::location::Location;
 use druid_upgrade::etcd::cluster::SnapshotWork;
+use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
@@ -34,6 +35,25 @@ use crate::report::terminal::Ui;
 
 /// A last resort: each chunk of the stream has a timeout, and the engine limits the total time by database size.
 const TIMEOUT: Duration = Duration::from_hours(6);
+
+/// Why the caller has found no member to take the snapshot from.
+type NoMember = Box<dyn std::error::Error + Send + Sync>;
+
+#[derive(Debug, Error)]
+enum TakeError {
+    #[error("injected failure (fault snapshot-fails)")]
+    Injected,
+    #[error(transparent)]
+    NoMember(NoMember),
+    #[error(transparent)]
+    Name(#[from] NameError),
+    #[error(transparent)]
+    Snapshot(#[from] full::FullError),
+    #[error("no snapshot was taken")]
+    Skipped,
+    #[error("{}: {source}", path.display())]
+    InjectCorruption { path: PathBuf, source: io::Error },
+}
 
 /// The snapshots of a rehearsal. Clones share state.
 #[derive(Clone, Debug)]
@@ -102,20 +122,20 @@ impl Snapshots {
         lock(&self.0.works).get(name).cloned().unwrap_or_default()
     }
 
-    /// Starts a snapshot of the member that `of` resolves to. Does nothing if the name was already requested.
+    /// Starts a snapshot of `member`. Does nothing if the name was already requested.
     pub(crate) fn take(
         &self,
         name: &str,
-        of: impl Future<Output = Result<Client, String>> + Send + 'static,
+        member: impl Future<Output = Result<Client, NoMember>> + Send + 'static,
     ) {
         if !self.advance(name, &SnapshotWork::Absent, SnapshotWork::Taking) {
             return;
         }
         let (this, name) = (self.clone(), name.to_owned());
         tokio::spawn(async move {
-            let work = match this.write(&name, of).await {
+            let work = match this.write(&name, member).await {
                 Ok(()) => SnapshotWork::Taken,
-                Err(why) => SnapshotWork::Failed(why),
+                Err(error) => SnapshotWork::Failed(error.to_string()),
             };
             this.set(&name, work);
         });
@@ -153,12 +173,12 @@ impl Snapshots {
     async fn write(
         &self,
         name: &str,
-        of: impl Future<Output = Result<Client, String>>,
-    ) -> Result<(), String> {
+        member: impl Future<Output = Result<Client, NoMember>>,
+    ) -> Result<(), TakeError> {
         if self.0.fail_takes.load(Ordering::Relaxed) {
-            return Err("injected failure (fault snapshot-fails)".to_owned());
+            return Err(TakeError::Injected);
         }
-        let client = of.await?;
+        let client = member.await.map_err(TakeError::NoMember)?;
         let request = full::Request {
             prefix: prefix(name)?,
             timeline: Timeline::INITIAL,
@@ -180,12 +200,11 @@ impl Snapshots {
             taken = full::take(&request, &client, &self.0.store, &say, cancel) => taken,
             never = self.show_upload(name) => match never {},
         };
-        let object = taken
-            .map_err(|error| error.to_string())?
-            .ok_or("no snapshot was taken")?;
+        let object = taken?.ok_or(TakeError::Skipped)?;
         if self.0.corrupt.load(Ordering::Relaxed) {
             let path = self.0.root.join(object.key.to_string());
-            flip_middle_byte(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+            flip_middle_byte(&path)
+                .map_err(|source| TakeError::InjectCorruption { path, source })?;
         }
         lock(&self.0.taken).insert(name.to_owned(), object);
         Ok(())
@@ -198,7 +217,7 @@ impl Snapshots {
                 prefix,
                 address: self.0.root.display().to_string(),
             },
-            Err(why) => return SnapshotWork::Damaged(why),
+            Err(error) => return SnapshotWork::Damaged(error.to_string()),
         };
         let progress = self
             .0
@@ -223,8 +242,8 @@ impl Snapshots {
 }
 
 /// Returns a prefix per snapshot, so that snapshots of the same revision and second do not collide.
-fn prefix(name: &str) -> Result<Prefix, String> {
-    Prefix::parse(name).map_err(|error| error.to_string())
+fn prefix(name: &str) -> Result<Prefix, NameError> {
+    Prefix::parse(name)
 }
 
 fn flip_middle_byte(path: &Path) -> io::Result<()> {

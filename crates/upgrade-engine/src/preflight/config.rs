@@ -1,16 +1,19 @@
 //! Reads a member's configuration. The content determines the format, whatever the file name.
 
 mod manifest;
+mod parse_error;
 mod process;
 mod systemd;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use druid_common::text::YamlError;
 use druid_upgrade::config_keys::Config;
 use serde_json::Value;
 use thiserror::Error;
 
+use parse_error::ParseError;
 pub(super) use process::Process;
 
 #[derive(Debug, Error)]
@@ -21,10 +24,10 @@ pub(super) enum ConfigError {
         source: std::io::Error,
     },
     #[error(
-        "--config {}: {why}; expected etcd's configuration file, a manifest, an environment file or a systemd unit",
+        "--config {}: {source}; expected etcd's configuration file, a manifest, an environment file or a systemd unit",
         path.display()
     )]
-    Parse { path: PathBuf, why: String },
+    Parse { path: PathBuf, source: ParseError },
 }
 
 /// How members are configured.
@@ -42,18 +45,17 @@ pub(super) fn read(path: &Path) -> Result<Settings, ConfigError> {
         path: path.to_owned(),
         source,
     })?;
-    parse(&text, path).map_err(|why| ConfigError::Parse {
+    parse(&text, path).map_err(|source| ConfigError::Parse {
         path: path.to_owned(),
-        why,
+        source,
     })
 }
 
-fn parse(text: &str, path: &Path) -> Result<Settings, String> {
+fn parse(text: &str, path: &Path) -> Result<Settings, ParseError> {
     if let Some(process) = systemd::parse(text, path) {
         return process.require_effective().map(Settings::Process);
     }
-    let documents: Vec<Value> =
-        serde_saphyr::from_multiple(text).map_err(|it| druid_common::text::place_in_yaml(&it))?;
+    let documents: Vec<Value> = serde_saphyr::from_multiple(text).map_err(YamlError::from)?;
     if documents
         .iter()
         .any(|it| it.get("apiVersion").and(it.get("kind")).is_some())
@@ -64,8 +66,8 @@ fn parse(text: &str, path: &Path) -> Result<Settings, String> {
     }
     let top = match documents.as_slice() {
         [Value::Object(top)] => top,
-        [] | [_] => return Err("the document is not a mapping".to_owned()),
-        _ => return Err("the file has several YAML documents".to_owned()),
+        [] | [_] => return Err(ParseError::NotAMapping),
+        _ => return Err(ParseError::SeveralDocuments),
     };
     let mut keys = BTreeMap::new();
     for (key, value) in top {

@@ -23,7 +23,7 @@ impl Service for Echo {
             "/large" => return text(StatusCode::OK, "x".repeat(LARGE)),
             "/read" => match body(request, LARGE, TIMEOUT).await {
                 Ok(body) => return text(StatusCode::OK, body.len().to_string()),
-                Err(why) => return text(StatusCode::BAD_REQUEST, why),
+                Err(why) => return text(StatusCode::BAD_REQUEST, why.to_string()),
             },
             _ => {}
         }

@@ -1,11 +1,12 @@
 //! The etcd binaries bundled in `druid-etcd`. Each rehearsal extracts and removes its own copies. Extraction is fast,
 //! and there is no cache that could become corrupt or stale.
 
-use std::env;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
+use std::{env, io};
 
+use thiserror::Error;
 use tokio::process::Command;
 use tokio::sync::OnceCell;
 
@@ -14,6 +15,16 @@ use crate::lab::workdir::WorkDir;
 
 /// The binary that bundles the etcd binaries.
 pub(super) const PROGRAM: &str = "druid-etcd";
+
+#[derive(Debug, Error)]
+pub enum UnpackError {
+    #[error("{}: {source}", path.display())]
+    Io { path: PathBuf, source: io::Error },
+    #[error("{stderr}")]
+    Failed { stderr: String },
+    #[error("{0}")]
+    FailedSilently(ExitStatus),
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Copies {
@@ -44,22 +55,31 @@ impl Copies {
         dir.map(WorkDir::path).map_err(BinaryError::Copies)
     }
 
-    async fn unpack(&self) -> Result<WorkDir, String> {
-        let dir = WorkDir::new(&self.parent)
-            .map_err(|error| format!("{}: {error}", self.parent.display()))?;
+    async fn unpack(&self) -> Result<WorkDir, UnpackError> {
+        let dir = WorkDir::new(&self.parent).map_err(|source| UnpackError::Io {
+            path: self.parent.clone(),
+            source,
+        })?;
         let output = Command::new(&self.program)
             .arg(dir.path())
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .output()
             .await
-            .map_err(|error| format!("{}: {error}", self.program.display()))?;
+            .map_err(|source| UnpackError::Io {
+                path: self.program.clone(),
+                source,
+            })?;
         if output.status.success() {
             return Ok(dir);
         }
         let stderr = String::from_utf8_lossy(&output.stderr);
         // The second line is meant for users who run `druid-etcd` directly.
-        let first = stderr.lines().next();
-        Err(first.map_or_else(|| output.status.to_string(), str::to_owned))
+        Err(match stderr.lines().next() {
+            Some(first) => UnpackError::Failed {
+                stderr: first.to_owned(),
+            },
+            None => UnpackError::FailedSilently(output.status),
+        })
     }
 }

@@ -17,7 +17,7 @@ async fn settled(snapshots: &Snapshots, name: &str) -> SnapshotWork {
 }
 
 async fn take(snapshots: &Snapshots, name: &str, of: Result<Client, String>) -> SnapshotWork {
-    snapshots.take(name, std::future::ready(of));
+    snapshots.take(name, std::future::ready(of.map_err(Into::into)));
     settled(snapshots, name).await
 }
 

@@ -2,10 +2,11 @@
 
 use serde_json::Value;
 
+use super::parse_error::ParseError;
 use super::process::Process;
 use super::scalar;
 
-pub(super) fn parse(documents: &[Value]) -> Result<Process, String> {
+pub(super) fn parse(documents: &[Value]) -> Result<Process, ParseError> {
     let listed = documents.iter().flat_map(|it| items(&it["items"]));
     let objects: Vec<_> = documents.iter().chain(listed).collect();
     let containers = objects.iter().flat_map(|object| {
@@ -22,11 +23,8 @@ pub(super) fn parse(documents: &[Value]) -> Result<Process, String> {
             }
             Ok(process)
         }
-        ([], _) => Err("the manifest has several containers, and none is named `etcd`".to_owned()),
-        _ => Err(
-            "the manifest has several containers named `etcd`, so pass one object at a time"
-                .to_owned(),
-        ),
+        ([], _) => Err(ParseError::NoEtcdContainer),
+        _ => Err(ParseError::SeveralEtcdContainers),
     }
 }
 

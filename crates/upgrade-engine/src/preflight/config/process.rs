@@ -7,6 +7,8 @@ use druid_upgrade::etcd::version::{Minor, Version};
 use druid_upgrade::flags;
 use druid_upgrade::refusal::Refusal;
 
+use super::parse_error::ParseError;
+
 /// Bounds the expansion of variables that refer to each other.
 const MAX_WORDS: usize = 1000;
 
@@ -59,17 +61,14 @@ impl Process {
     }
 
     /// Fails unless these are etcd's effective settings, so that the flags of a wrapper never pass the check.
-    pub(super) fn require_effective(self) -> Result<Self, String> {
+    pub(super) fn require_effective(self) -> Result<Self, ParseError> {
         let keys: Vec<_> = self
             .settings()
             .map(|(key, _)| key)
             .chain(self.flags.0.keys().cloned())
             .collect();
         if keys.iter().any(|it| it == "config-file") {
-            return Err(
-                "etcd ignores flags and variables because config-file is set, so pass that file"
-                    .to_owned(),
-            );
+            return Err(ParseError::OverriddenByConfigFile);
         }
         let tables = (4..).map_while(|minor| config_keys::keys(Minor::new(3, minor)));
         if tables
@@ -79,8 +78,10 @@ impl Process {
             return Ok(self);
         }
         Err(match self.unchecked.first() {
-            Some(source) => format!("etcd's settings are in {source}, so pass its content"),
-            None => "none of etcd's flags or ETCD_ variables is set".to_owned(),
+            Some(location) => ParseError::SettingsElsewhere {
+                location: location.clone(),
+            },
+            None => ParseError::NoSettings,
         })
     }
 

@@ -7,7 +7,7 @@ use super::*;
 const POD: &str = "apiVersion: v1\nkind: Pod\nspec:\n containers:\n - name: etcd\n   ";
 
 fn parse(text: &str) -> Result<Settings, String> {
-    super::parse(text, Path::new("etcd.service"))
+    super::parse(text, Path::new("etcd.service")).map_err(|error| error.to_string())
 }
 
 fn process(text: &str) -> Process {
