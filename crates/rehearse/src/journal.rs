@@ -54,11 +54,6 @@ impl Journal {
         self.ui.step_started(name, total);
     }
 
-    /// Returns the name of the current step.
-    pub(super) fn current(&self) -> Option<&str> {
-        self.open.as_ref().map(|(name, _)| name.as_str())
-    }
-
     /// Sets the detail of the current step.
     pub(super) fn found(&mut self, detail: String) {
         self.detail = detail;

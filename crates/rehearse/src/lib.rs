@@ -574,7 +574,7 @@ impl Rehearsal {
     }
 
     /// Records the snapshot for the report.
-    fn note_snapshot(&mut self, record: &Record) {
+    fn note_snapshot(&mut self, record: &Record, is_snapshot_step: bool) {
         use druid_upgrade::etcd::cluster::SnapshotWork;
         let SnapshotState::Verified { .. } = &record.snapshot.state else {
             return;
@@ -586,11 +586,7 @@ impl Rehearsal {
             sha256,
         } = work
         {
-            if self
-                .journal
-                .current()
-                .is_some_and(|step| step.starts_with("snapshot"))
-            {
+            if is_snapshot_step {
                 self.journal.found(format!(
                     "revision {revision}, {bytes} bytes, digest verified"
                 ));

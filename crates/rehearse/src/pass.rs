@@ -31,6 +31,8 @@ pub(super) struct PassEnd {
 
 /// Handles engine events during a pass.
 struct PassListener<'a> {
+    /// The open step of the journal.
+    step: Option<PassStep>,
     rehearsal: &'a mut Rehearsal,
     pass: Pass,
     last: String,
@@ -68,6 +70,7 @@ impl Rehearsal {
         let mut listener = PassListener {
             rehearsal: self,
             pass,
+            step: None,
             last: String::new(),
             kill_leader,
         };
@@ -181,6 +184,41 @@ impl Rehearsal {
     }
 }
 
+/// The steps that the report shows for one pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PassStep {
+    Preflight,
+    Snapshot,
+    Roll,
+}
+
+impl PassStep {
+    fn in_phase(phase: Phase, current: Option<Self>) -> Self {
+        match phase {
+            Phase::Preflight => Self::Preflight,
+            Phase::Snapshot => Self::Snapshot,
+            Phase::Rolling
+            | Phase::AwaitingClusterVersion
+            | Phase::PuttingBack
+            | Phase::RolledBack => Self::Roll,
+            Phase::Done | Phase::Blocked => current.unwrap_or(Self::Preflight),
+        }
+    }
+
+    fn title(self, pass: Pass) -> String {
+        let name = match self {
+            Self::Preflight => "preflight",
+            Self::Snapshot => "snapshot",
+            Self::Roll => return pass.to_string(),
+        };
+        if pass == Pass::Upgrade {
+            name.to_owned()
+        } else {
+            format!("{name} ({pass})")
+        }
+    }
+}
+
 impl PassListener<'_> {
     fn on_event(&mut self, event: EngineEvent) {
         self.rehearsal.show_counters();
@@ -196,31 +234,18 @@ impl PassListener<'_> {
 
     fn on_decision(&mut self, message: &DecisionSummary) {
         let record = &message.record;
-        self.rehearsal.note_snapshot(record);
-        let name = match record.phase {
-            Phase::Preflight => "preflight".to_owned(),
-            Phase::Snapshot => "snapshot".to_owned(),
-            Phase::Rolling
-            | Phase::AwaitingClusterVersion
-            | Phase::PuttingBack
-            | Phase::RolledBack => self.pass.to_string(),
-            Phase::Done | Phase::Blocked => self
-                .rehearsal
-                .journal
-                .current()
-                .unwrap_or("preflight")
-                .to_owned(),
-        };
-        let name = match (self.pass, name.as_str()) {
-            (Pass::Upgrade, _) | (Pass::Rollback, "rollback") | (_, "upgrade again") => name,
-            (pass, _) => format!("{name} ({pass})"),
-        };
+        let is_snapshot_step = self.step == Some(PassStep::Snapshot);
+        self.rehearsal.note_snapshot(record, is_snapshot_step);
+
+        let step = PassStep::in_phase(record.phase, self.step);
         let journal = &mut self.rehearsal.journal;
-        if journal.current() != Some(&name) {
+        if self.step != Some(step) {
+            self.step = Some(step);
             let members = self.rehearsal.host.clients.len() as u64;
-            let rolls = name == self.pass.to_string();
-            journal.begin(&name, rolls.then_some(members));
+            let total = (step == PassStep::Roll).then_some(members);
+            journal.begin(&step.title(self.pass), total);
         }
+
         let replaced = record
             .members
             .values()
