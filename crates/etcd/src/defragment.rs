@@ -5,12 +5,11 @@ use std::time::Duration;
 use druid_etcd_format::call::Call;
 use thiserror::Error;
 
+use crate::relayed_text::{OPEN_READ, is_open_read};
 use crate::transport::{Transport, call};
 use crate::{Client, Error, Kind};
 
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
-/// The text of [`Kind::Refused`], which older operators can read in a relayed reply.
-const OPEN_READ: &str = "a snapshot or a hash of the database is in progress";
 
 #[derive(Debug, Error)]
 pub enum DefragmentError {
@@ -26,7 +25,7 @@ pub enum DefragmentError {
 
 impl From<Error> for DefragmentError {
     fn from(error: Error) -> Self {
-        if matches!(&error.kind, Kind::Refused(why) if why == OPEN_READ) {
+        if matches!(&error.kind, Kind::Refused(why) if is_open_read(why)) {
             Self::OpenRead
         } else {
             Self::Etcd(error)

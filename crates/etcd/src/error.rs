@@ -9,11 +9,10 @@ use thiserror::Error;
 use tonic::{Code, Status};
 
 use super::Endpoint;
+use crate::relayed_text::{self, REJECTED_CLIENT, UNTRUSTED_SERVER};
 
 const LEARNER: &str = "rpc not supported for learner";
 const HANDSHAKE_EOF: &str = "tls handshake eof";
-const UNTRUSTED_SERVER: &str = "the member's certificate is not valid";
-const REJECTED_CLIENT: &str = "the member rejected the TLS handshake";
 const NOT_TLS: &str =
     "the member does not appear to use TLS on this port; use http:// instead of https://";
 
@@ -42,7 +41,7 @@ pub enum Kind {
     Unavailable(String),
     /// The TLS handshake failed, so the request was never sent.
     #[error("{0}")]
-    Tls(String),
+    Tls(TlsFailure),
     /// etcd timed out waiting for its proposal, which may still be applied.
     #[error("etcd: {0}")]
     RequestTimedOut(String),
@@ -82,6 +81,28 @@ pub enum Kind {
     },
 }
 
+/// Why a TLS connection was not established, with the remedy. A relayed reply has only the message.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(untagged, from = "String")]
+pub enum TlsFailure {
+    /// One side rejected the other's certificate.
+    #[error("{0}")]
+    Certificate(String),
+    /// The client's settings are incomplete, or the two sides have no protocol in common.
+    #[error("{0}")]
+    Setup(String),
+}
+
+impl From<String> for TlsFailure {
+    fn from(relayed: String) -> Self {
+        if relayed_text::is_certificate_failure(&relayed) {
+            Self::Certificate(relayed)
+        } else {
+            Self::Setup(relayed)
+        }
+    }
+}
+
 mod grpc_code {
     use serde::{Deserialize as _, Deserializer, Serializer};
     use tonic::Code;
@@ -106,6 +127,11 @@ impl Error {
             self.kind,
             Kind::Unavailable(_) | Kind::BadAnswer(_) | Kind::Other { .. }
         )
+    }
+
+    /// Returns whether either side rejected a certificate.
+    pub fn is_certificate_failure(&self) -> bool {
+        matches!(self.kind, Kind::Tls(TlsFailure::Certificate(_)))
     }
 
     /// Returns whether etcd rejected the credentials, or their absence.
@@ -238,7 +264,7 @@ pub(super) fn of_transport(error: &(dyn StdError + 'static)) -> Kind {
         return Kind::Tls(refused_certificate(&last));
     }
     if last.contains(HANDSHAKE_EOF) {
-        return Kind::Tls(NOT_TLS.to_owned());
+        return Kind::Tls(TlsFailure::Setup(NOT_TLS.to_owned()));
     }
     let never_sent = chain.iter().any(|cause| {
         let connecting = cause.is::<tonic::ConnectError>();
@@ -280,12 +306,7 @@ fn causes<'a>(error: &'a (dyn StdError + 'static)) -> Vec<&'a (dyn StdError + 's
     found
 }
 
-/// Returns whether the message of a failed call reports that either side rejected a certificate.
-pub fn is_certificate_failure(message: &str) -> bool {
-    message.contains(UNTRUSTED_SERVER) || message.contains(REJECTED_CLIENT)
-}
-
-fn tls_advice(error: &rustls::Error) -> String {
+fn tls_advice(error: &rustls::Error) -> TlsFailure {
     if let rustls::Error::InvalidCertificate(why) = error {
         use rustls::CertificateError::{
             ExpiredContext, NotValidForNameContext, NotValidYetContext,
@@ -297,20 +318,20 @@ fn tls_advice(error: &rustls::Error) -> String {
         } else {
             "--cacert must name its CA"
         };
-        format!("{UNTRUSTED_SERVER} ({why}); {remedy}")
+        TlsFailure::Certificate(format!("{UNTRUSTED_SERVER} ({why}); {remedy}"))
     } else if matches!(error, rustls::Error::AlertReceived(_)) {
         refused_certificate(&error.to_string())
     } else if matches!(error, rustls::Error::InvalidMessage(_)) {
-        NOT_TLS.to_owned()
+        TlsFailure::Setup(NOT_TLS.to_owned())
     } else {
-        format!("TLS failed: {error}")
+        TlsFailure::Setup(format!("TLS failed: {error}"))
     }
 }
 
-fn refused_certificate(alert: &str) -> String {
-    format!(
+fn refused_certificate(alert: &str) -> TlsFailure {
+    TlsFailure::Certificate(format!(
         "{REJECTED_CLIENT} ({alert}); set --cert and --key to a client certificate that it trusts"
-    )
+    ))
 }
 
 #[cfg(test)]
@@ -318,12 +339,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_tls_failure_is_relayed_as_text_and_keeps_its_type() {
+        for failure in [
+            refused_certificate("alert"),
+            TlsFailure::Setup(NOT_TLS.to_owned()),
+        ] {
+            let relayed = serde_json::json!({ "tls": failure.to_string() });
+            let kind = Kind::Tls(failure);
+
+            assert_eq!(serde_json::to_value(&kind).unwrap(), relayed);
+            assert_eq!(serde_json::from_value::<Kind>(relayed).unwrap(), kind);
+        }
+    }
+
+    #[test]
     fn a_certificate_for_another_name_does_not_blame_the_ca() {
         let why = rustls::CertificateError::NotValidForNameContext {
             expected: "localhost".try_into().unwrap(),
             presented: vec!["127.0.0.1".to_owned()],
         };
-        let advice = tls_advice(&why.into());
+        let advice = tls_advice(&why.into()).to_string();
         assert!(
             advice.contains("127.0.0.1") && !advice.contains("--cacert"),
             "{advice}"

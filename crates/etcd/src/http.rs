@@ -8,7 +8,7 @@ use http::StatusCode;
 use hyper::body::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::error::{Error, Kind, of_transport};
+use super::error::{Error, Kind, TlsFailure, of_transport};
 use super::{Endpoint, TlsConfig};
 
 const NO_CA: &str = "https requires the members' CA; set --cacert";
@@ -51,7 +51,9 @@ impl Http {
             kind,
         };
         let client = match (tls, endpoint.socket()) {
-            (None, _) if endpoint.is_tls() => return Err(failed(Kind::Tls(NO_CA.to_owned()))),
+            (None, _) if endpoint.is_tls() => {
+                return Err(failed(Kind::Tls(TlsFailure::Setup(NO_CA.to_owned()))));
+            }
             (_, Some(path)) => {
                 HttpClient::for_socket(path.into(), tls.map(|it| it.http.as_ref().clone()))
             }
@@ -62,7 +64,8 @@ impl Http {
             }
             (_, None) => HttpClient::plain(),
         };
-        let client = client.map_err(|error| failed(Kind::Tls(error.to_string())))?;
+        let client =
+            client.map_err(|error| failed(Kind::Tls(TlsFailure::Setup(error.to_string()))))?;
         Ok(Self { endpoint, client })
     }
 

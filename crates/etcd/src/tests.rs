@@ -556,7 +556,7 @@ async fn mutual_tls_works(release: Release) {
     .await
     .unwrap_err();
     assert!(
-        matches!(&error.kind, Kind::Tls(why) if why.contains("--cacert")),
+        matches!(&error.kind, Kind::Tls(TlsFailure::Certificate(why)) if why.contains("--cacert")),
         "{error:?}"
     );
 
@@ -609,7 +609,7 @@ async fn https_to_a_member_without_tls_is_diagnosed() {
     let etcd = Client::new(url.parse().unwrap(), tls.as_ref()).unwrap();
     let error = etcd.status(D).await.unwrap_err();
     assert!(
-        matches!(&error.kind, Kind::Tls(why) if why.contains("http://")),
+        matches!(&error.kind, Kind::Tls(TlsFailure::Setup(why)) if why.contains("http://")),
         "{error:?}"
     );
 }
