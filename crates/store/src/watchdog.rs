@@ -12,7 +12,7 @@ use druid_backup_core::access::Access;
 use tokio::sync::{Notify, mpsc};
 
 use crate::encryption::Keys;
-use crate::{Body, ErrorKind, Listed, Store, StoreFuture};
+use crate::{Body, ErrorKind, Listed, Piece, Store, StoreFuture};
 
 /// The limit for a job that consists of many requests. It also ends a request whose retries transfer nothing for this long.
 const MAX_JOB_STALL: Duration = Duration::from_mins(10);
@@ -128,9 +128,12 @@ impl Store for WatchedStore {
 
         let mut source = body.pieces;
         let forward = async move {
-            while let Some(piece) = source.recv().await
-                && sender.send(piece).await.is_ok()
-            {
+            while let Some(piece) = source.recv().await {
+                // The writer may keep its end of the channel open until the upload returns.
+                let is_last = piece == Piece::End;
+                if sender.send(piece).await.is_err() || is_last {
+                    break;
+                }
                 self.watchdog.report_progress();
             }
         };
