@@ -17,7 +17,7 @@ use crate::lab::workdir::WorkDir;
 pub(super) const PROGRAM: &str = "druid-etcd";
 
 #[derive(Debug, Error)]
-pub enum UnpackError {
+pub(crate) enum UnpackError {
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error("{stderr}")]
