@@ -1,11 +1,17 @@
-//! The Etcd controller. Start reading at `reconcile.rs`: observe, decide, act, report.
+//! The Etcd controller. Start reading at `reconcile.rs`: observe, plan, act, report.
 //!
 //! The watches (`watches.rs`) cache only enough of each object to detect that its Etcd needs a reconcile. A reconcile
 //! queries the API server and the members directly. An idle Etcd causes no requests.
 
+#![expect(
+    clippy::large_futures,
+    reason = "a reconcile is boxed once, and a test limits its size"
+)]
+
 mod act;
 mod apis;
 mod cache;
+mod desired;
 mod error;
 mod evictions;
 mod in_sync;
@@ -18,7 +24,9 @@ mod report;
 #[cfg(test)]
 mod simulation;
 mod state;
+mod steps;
 mod watches;
+mod writer;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -51,7 +59,6 @@ use cache::ReconcileCache;
 use in_sync::InSync;
 use members::network::{Network, PodNetwork};
 use plan::rollout::Rollout;
-use report::requeue;
 use watches::{WatchedEtcd, WatchedTask};
 
 /// The source of Events. etcd-druid uses the same name.
@@ -86,9 +93,9 @@ pub(crate) struct Settings {
     pub(crate) permissions: Permissions,
 }
 
-/// The state that all reconciles share.
-struct Context {
-    apis: Apis,
+/// The operator's configuration and permissions, and the rollout schedule. Unlike [`Context`], this has no client, so
+/// planning can use it.
+struct ControllerSettings {
     config: EtcdController,
     gates: Gates,
     releases: Releases,
@@ -96,22 +103,28 @@ struct Context {
     namespaces: Namespaces,
     host_paths: HostPaths,
     network_policies: NetworkPolicies,
-    metrics: Counts,
     permissions: Permissions,
-    caches: Mutex<HashMap<ObjectKey, Box<ReconcileCache>>>,
-    in_sync: InSync,
-    network: Box<dyn Network>,
     /// The timeouts and retry limits of an upgrade.
     limits: Limits,
+    rollout: Option<Rollout>,
+    verification_schedule: Option<String>,
+}
+
+/// The clients and the state that all reconciles share.
+struct Context {
+    settings: ControllerSettings,
+    apis: Apis,
+    network: Box<dyn Network>,
+    metrics: Counts,
+    caches: Mutex<HashMap<ObjectKey, Box<ReconcileCache>>>,
+    in_sync: InSync,
     /// Limits the number of concurrent version changes.
     upgrade_slots: Mutex<UpgradeSlots<ObjectKey>>,
-    rollout: Option<Rollout>,
     /// Queues a reconcile.
     queue: workqueue::Sender,
     /// Whether the Etcd CRD pruned the mirror of the operator's state from the last status that was written.
     status_is_pruned: AtomicBool,
     seen_nodes: Mutex<SeenNodes>,
-    verification_schedule: Option<String>,
     /// Set once the tasks are watched.
     tasks: OnceLock<Store<WatchedTask>>,
 }
@@ -139,9 +152,8 @@ impl Context {
                 .map(version),
             auto_reconcile: settings.config.auto_reconcile,
         };
-        Self {
+        let controller_settings = ControllerSettings {
             rollout: settings.rollout.map(|it| Rollout::new(it, target)),
-            apis: Apis::new(client, CONTROLLER, settings.instance.clone()),
             config: settings.config,
             gates: settings.gates,
             releases,
@@ -154,20 +166,25 @@ impl Context {
             namespaces: settings.namespaces,
             host_paths: settings.host_paths,
             network_policies: settings.network_policies,
-            metrics: settings.metrics,
             permissions: settings.permissions,
-            caches: Mutex::default(),
-            in_sync: InSync::default(),
-            network,
             limits: Limits {
                 member: settings.config.member_start_timeout,
                 ..Limits::default()
             },
+            verification_schedule: settings.verification_schedule,
+        };
+
+        Self {
+            settings: controller_settings,
+            apis: Apis::new(client, CONTROLLER, settings.instance),
+            network,
+            metrics: settings.metrics,
+            caches: Mutex::default(),
+            in_sync: InSync::default(),
             upgrade_slots: Mutex::new(UpgradeSlots::new(max_upgrades)),
             queue,
             status_is_pruned: AtomicBool::new(false),
             seen_nodes: Mutex::default(),
-            verification_schedule: settings.verification_schedule,
             tasks: OnceLock::new(),
         }
     }
@@ -260,9 +277,10 @@ async fn reconcile_all(context: Arc<Context>, changes: workqueue::Receiver) {
         leases.get_or_init(|| watches::watch_children(&context));
         std::future::pending::<()>().await;
     };
-    let workers = usize::try_from(context.config.workers.get()).unwrap_or(MIN_WORKERS);
+    let workers = usize::try_from(context.settings.config.workers.get()).unwrap_or(MIN_WORKERS);
     let urgency = |key: &ObjectKey| {
         let is_due = context
+            .settings
             .rollout
             .as_ref()
             .is_some_and(|it| it.turn(key) != Turn::Later);
@@ -278,10 +296,11 @@ async fn reconcile_all(context: Arc<Context>, changes: workqueue::Receiver) {
         async move {
             let leases = leases.get().filter(|_| !changed);
             let idle = leases.and_then(|leases| {
-                requeue::stay_idle(&context, &key, |it| leases.get(it)?.renewed)
+                reconcile::stay_idle(&context, &key, |it| leases.get(it)?.renewed)
             });
             match idle {
                 Some(next) => next,
+                // The future of a reconcile is large, and the check of an idle Etcd should not allocate it.
                 None => Box::pin(reconcile::reconcile(&context, &key)).await,
             }
         }
@@ -296,7 +315,7 @@ async fn reconcile_all(context: Arc<Context>, changes: workqueue::Receiver) {
 
 /// Reconciles every Etcd when the missing permissions change, so that its status names them.
 async fn report_permissions(context: &Context, etcds: &Store<WatchedEtcd>) {
-    let mut changes = context.permissions.changes();
+    let mut changes = context.settings.permissions.changes();
     // The context holds a sender, so the channel stays open.
     while changes.changed().await.is_ok() {
         for key in etcds.all(|_| Some(())).unwrap_or_default().into_keys() {
@@ -307,12 +326,12 @@ async fn report_permissions(context: &Context, etcds: &Store<WatchedEtcd>) {
 
 /// Advances the rollout every second, and queues each Etcd whose turn has changed.
 async fn roll_out(context: &Context, etcds: &Store<WatchedEtcd>) {
-    let Some(rollout) = &context.rollout else {
+    let Some(rollout) = &context.settings.rollout else {
         return std::future::pending().await;
     };
     loop {
         if let Some(fleet) = etcds.all(|it| it.entry.clone()) {
-            for key in rollout.advance(&fleet, context.config.max_upgrades) {
+            for key in rollout.advance(&fleet, context.settings.config.max_upgrades) {
                 context.queue.changed(key);
             }
         }

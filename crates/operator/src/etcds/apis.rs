@@ -526,6 +526,18 @@ impl Apis {
             .await;
     }
 
+    /// Publishes a Warning Event, and returns whether it was stored.
+    pub(super) async fn warn(&self, etcd: &Etcd, action: &str, reason: &str, note: &str) -> bool {
+        self.report(etcd, action, EventType::Warning, reason, note)
+            .await
+    }
+
+    /// Publishes a Normal Event.
+    pub(super) async fn notify(&self, etcd: &Etcd, action: &str, reason: &str, note: &str) {
+        self.report(etcd, action, EventType::Normal, reason, note)
+            .await;
+    }
+
     /// Publishes an Event about the Etcd, and returns whether it was stored.
     pub(crate) async fn report(
         &self,

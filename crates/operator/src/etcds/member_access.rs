@@ -120,7 +120,7 @@ impl Cluster {
         let may_serve = has_fresh_lease || objects.pods.values().any(is_serving);
         self.clients.relay = None;
         if !(self.is_blocked && may_serve) {
-            let reached = self.clients.of(spec, &objects.pods, &certificates);
+            let reached = self.clients.for_pods(spec, &objects.pods, &certificates);
             let survey = objects.survey(network, spec, &reached).await;
             if survey.etcd.answers().next().is_some() || !may_serve {
                 return Ok((reached.members, survey.etcd));
@@ -130,7 +130,7 @@ impl Cluster {
         let survey = objects.survey_through_relay(network, client, spec, clients, &certificates);
         let survey = survey.await.map_err(|error| failed(&error))?;
         self.is_blocked = survey.etcd.answers().next().is_some();
-        let reached = self.clients.of(spec, &objects.pods, &certificates);
+        let reached = self.clients.for_pods(spec, &objects.pods, &certificates);
         Ok((reached.members, survey.etcd))
     }
 

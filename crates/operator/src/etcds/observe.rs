@@ -1,8 +1,14 @@
-//! Phase 1 of a reconcile: reads the Etcd's objects, and queries its members. This phase changes neither.
+//! Reads the Etcd's objects, and queries its members. Observing changes neither.
 
-pub(super) mod claims;
+pub(super) mod bootstrap;
+mod claims;
 pub(super) mod cluster;
 pub(super) mod engine_inputs;
 pub(super) mod objects;
-pub(super) mod pod_blockers;
+pub(super) mod observer;
+mod pod_blockers;
+pub(super) mod preflight;
+pub(super) mod pruning;
+pub(super) mod source;
+pub(super) mod tasks;
 pub(super) mod view;

@@ -1,63 +1,89 @@
-//! One reconcile of one Etcd: observe, plan, act, report.
-//!
-//! [`reconcile`] is the entry point, and turns errors into retries. [`observe_and_plan`] and [`act_and_report`] list the
-//! steps in their order.
+//! One reconcile of one Etcd. [`reconcile`] is the entry point, and [`run_steps`] lists the steps in their order.
 //!
 //! A reconcile can stop after any write. The next reconcile continues from what it observes.
+//!
+//! Each step passes through the same phases, and the arguments of a phase limit what it can do:
+//!
+//! | Module | Gets | Returns |
+//! |---|---|---|
+//! | `observe` | Clients | Observations, which other code cannot change |
+//! | `plan` | A read-only view, without a client | Decisions |
+//! | `writer` | The changes to record | Proof of a stored grant, which a restart or a removal requires |
+//! | `act` | A read-only view and clients, but not the state writer | Results |
+//! | `report` | A read-only view and all results, without a client | The status, and the time of the next reconcile |
 
 use std::time::Duration;
 
 use druid_api::{self as api, names};
-use druid_operator_core::etcds::has_approval_expired;
+use druid_common::clock::now;
 use druid_operator_core::etcds::sharing::Stop;
 use druid_operator_core::etcds::{EffectiveSpec, effective_spec};
-use druid_upgrade::etcd::member_template::MemberTemplate;
+use druid_operator_core::status::operation::Failure;
+use jiff::Timestamp;
+use kube::Resource as _;
+use kube::api::ObjectMeta;
 use serde_json::json;
 
 use super::Context;
 use super::act::current_revision;
-use super::act::data_policy::{protect_data_before_sync, publish_data_policy};
-use super::act::disruption::settle_budget;
-use super::act::fence::fence_replaced_members;
-use super::act::maintenance::maintain;
+use super::act::data_policy::protect_data_before_sync;
 use super::act::removal::{prepare_deletion, remove};
-use super::act::scale_in::advance_scale_in;
-use super::act::sharing::assess_sharing;
-use super::act::sync::sync_objects;
-use super::act::update::update_members;
-use super::act::verification::test_restores;
-use super::cache::ReconcileCache;
+use super::cache::{ReconcileCache, StepCaches};
 use super::error::ReconcileError;
-use super::observe::cluster::ObservedCluster;
-use super::observe::objects::{cluster_objects, revision};
-use super::observe::view::EtcdView;
-use super::plan::bootstrap;
-use super::plan::grants::settled_grants;
 use super::plan::progress::Progress;
-use super::plan::pruning::check_pruned_fields;
-use super::plan::replicas::ReplicaInputs;
-use super::plan::verdicts::release_ended_task;
-use super::plan::version::{
-    current_template, has_bootstrap_failed, read_inherited_version, target_version,
-};
-use super::report::failures;
-use super::report::requeue::requeue;
-use super::report::risks::warn_about_risks;
-use super::report::status::{acknowledge_request, report_status, write_status};
-use super::report::unreadable::report_unreadable;
+use super::report::requeue::Requeue;
 use super::state::StateStore;
+use super::steps::bootstrap::advance_bootstrap;
+use super::steps::finish::{finish, finish_early};
+use super::steps::planning::{Planned, observe_and_plan};
+use super::steps::scale_in::{AfterScaleIn, advance_scale_in, switch_to_reduced_spec};
+use super::steps::secrets::resolve_secrets;
+use super::steps::sync::{SyncStep, record_before_sync};
+use super::steps::update::UpdateStep;
+use super::writer::StateChange;
+use super::writer::unreadable::report_unreadable;
+use super::writer::without_observation::{report_deleting, report_failure, report_invalid};
 use crate::object_key::ObjectKey;
 use crate::request::ApiError;
 use crate::workqueue::Next;
 
 /// No watch reports that the cause of a refused bootstrap, such as a PVC, is gone.
 const REFUSED_BOOTSTRAP_RETRY: Duration = Duration::from_secs(30);
-const STRATEGY_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const DELETION_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Skips the reconcile of an idle Etcd whose members have renewed their Leases, and returns when to check again.
+/// Returns `None` if a reconcile is due. `renewed` reads the watch cache, so an idle Etcd causes no request.
+pub(crate) fn stay_idle(
+    context: &Context,
+    key: &ObjectKey,
+    renewed: impl Fn(&ObjectKey) -> Option<Timestamp>,
+) -> Option<Next> {
+    let idle = context.idle(key)?;
+    let at = now();
+    let mut first = idle.until;
+    for (name, offset) in idle.leases {
+        let expires = renewed(&key.sibling(&name))?
+            .checked_add(
+                context
+                    .settings
+                    .config
+                    .thresholds
+                    .unknown
+                    .saturating_add(offset),
+            )
+            .ok()?;
+        first = Some(first.map_or(expires, |first| first.min(expires)));
+    }
+    let wait = first?.duration_since(at);
+    wait.is_positive()
+        .then(|| Next::RequeueAfter(wait.unsigned_abs() + Duration::from_millis(1)))
+}
 
 /// Reconciles an Etcd once, and returns when to reconcile it again. The Etcd's cache survives an error.
 pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
     let mut cache = context.take_cache(key);
-    let result = Box::pin(try_reconcile(context, key, &mut cache)).await;
+    let result = try_reconcile(context, key, &mut cache).await;
+
     let endless_conflict = match &result {
         Err(error) if error.is_conflict() => {
             let conflicts = cache.conflicts.get_or_insert_default();
@@ -69,11 +95,13 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
             None
         }
     };
+
     if let Ok(None) = result {
         context.forget(key);
     } else {
         context.store_cache(key, cache);
     }
+
     match result {
         Ok(next) => {
             context.metrics.reconciled(false);
@@ -88,192 +116,216 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
             context.metrics.reconciled(true);
             tracing::warn!(%error, namespace = key.namespace, name = key.name, "reconcile failed");
             if let Some(failure) = endless_conflict.or_else(|| error.failure()) {
-                Box::pin(failures::report_failure(context, key, failure)).await;
+                report_failure(context, key, failure).await;
             }
             Next::Failed
         }
     }
 }
 
-/// Loads the Etcd and its state, handles deletion, and runs the reconcile. Returns `None` if the Etcd does not exist.
+/// Returns `None` if the Etcd does not exist.
 async fn try_reconcile(
     context: &Context,
     key: &ObjectKey,
     cache: &mut ReconcileCache,
 ) -> Result<Option<Next>, ReconcileError> {
-    cache.idle = None;
-    let Some(found) = context.apis.etcd(key).await? else {
-        return Ok(None);
+    let (effective, store, is_new) = match load(context, key, cache).await? {
+        Loaded::Missing => return Ok(None),
+        Loaded::Handled(next) => return Ok(Some(next)),
+        Loaded::Valid {
+            effective,
+            store,
+            is_new,
+        } => (effective, store, is_new),
     };
-    let (metadata, mut etcd) = match found.0 {
-        Ok(etcd) => (etcd.metadata.clone(), Ok(etcd)),
-        Err(invalid) => (invalid.metadata.clone(), Err(invalid.error)),
-    };
-    cache.reset_unless_for(metadata.uid.as_ref());
-    let deleted = metadata.deletion_timestamp.is_some();
-    let auto_reconcile = context.config.auto_reconcile;
-    let stop = match &mut etcd {
-        Ok(etcd) if deleted => {
-            Box::pin(prepare_deletion(&context.apis, key, etcd, auto_reconcile)).await?
-        }
-        Ok(_) | Err(_) => Stop::Now,
-    };
-    if deleted && stop == Stop::Now {
-        let gone = remove(context, key, &metadata, etcd.as_ref().ok()).await?;
-        return Ok(Some(if gone {
-            Next::AwaitChange
-        } else {
-            Next::RequeueAfter(Duration::from_secs(1))
-        }));
+
+    let planned = observe_and_plan(
+        context,
+        key,
+        effective,
+        store,
+        &mut cache.observer,
+        &mut cache.writer,
+    )
+    .await?;
+    let conflict = cache.conflicts.as_ref().and_then(|it| it.failure());
+    let requeue = run_steps(context, planned, &mut cache.steps, conflict, is_new).await?;
+
+    if let Some(retention) = requeue.retention {
+        cache.retain(retention);
     }
-    let etcd = match etcd {
-        Ok(etcd) => etcd,
-        Err(error) => {
-            Box::pin(report_unreadable(&context.apis, metadata, &error)).await?;
-            return Ok(Some(Next::AwaitChange));
+    Ok(Some(requeue.next))
+}
+
+async fn run_steps(
+    context: &Context,
+    planned: Planned<'_>,
+    caches: &mut StepCaches,
+    conflict: Option<Failure>,
+    is_new: bool,
+) -> Result<Requeue, ReconcileError> {
+    let apis = &context.apis;
+    let Planned {
+        desired,
+        mut observer,
+        mut writer,
+        result,
+    } = planned;
+    let observer = &mut observer;
+    let mut progress = Progress::new(&result, conflict.as_ref());
+
+    if let Some(deadline) = caches.strategy_deadline
+        && current_revision::finish(apis, &observer.latest().objects, deadline).await?
+    {
+        return Ok(Requeue::after(current_revision::POLL_INTERVAL));
+    }
+    caches.strategy_deadline = None;
+
+    if let Some(policy) = protect_data_before_sync(apis, &writer.view(&desired, observer)).await? {
+        writer.stage(StateChange::DataPolicy(policy));
+    }
+
+    let reads = &mut caches.update.reads;
+    let (scale_in, after) =
+        advance_scale_in(context, &desired, observer, &mut writer, reads, progress).await?;
+    progress.scale_in = &scale_in;
+    let desired = match after {
+        AfterScaleIn::Continue => desired,
+        AfterScaleIn::ApplyReducedSpec => {
+            switch_to_reduced_spec(desired, observer, &mut writer).await?
+        }
+        AfterScaleIn::Requeue(pace) => {
+            finish_early(apis, &desired, observer, writer, progress).await?;
+            let delay = pace.after().unwrap_or_default();
+            return Ok(Requeue::after(delay.unsigned_abs()));
         }
     };
+
+    record_before_sync(&desired, observer, &mut writer, progress).await?;
+    let (desired, secrets) =
+        resolve_secrets(apis, desired, observer, &mut writer, progress).await?;
+    progress.secrets = &secrets;
+
+    let step = SyncStep {
+        context,
+        desired: &desired,
+        earlier: progress,
+        is_new,
+    };
+    let image_checks = &mut caches.update.image_checks;
+    let sync = step
+        .run(observer, &mut writer, &mut caches.sync, image_checks)
+        .await?;
+    if sync.is_partial {
+        return Ok(Requeue::after(Duration::ZERO));
+    }
+    progress.sync = &sync;
+
+    let step = UpdateStep {
+        context,
+        desired: &desired,
+        earlier: progress,
+    };
+    let update = step.run(observer, &mut writer, &mut caches.update).await?;
+    progress.update = &update;
+
+    finish(context, &desired, observer, writer, caches, progress).await
+}
+
+enum Loaded {
+    Missing,
+    /// The Etcd is invalid or is being deleted, so no step runs.
+    Handled(Next),
+    Valid {
+        effective: Box<EffectiveSpec>,
+        store: Box<StateStore>,
+        /// Whether this is the Etcd's first reconcile.
+        is_new: bool,
+    },
+}
+
+/// Loads the Etcd and its state, and handles the cases that need no observation of the members.
+async fn load(
+    context: &Context,
+    key: &ObjectKey,
+    cache: &mut ReconcileCache,
+) -> Result<Loaded, ReconcileError> {
+    let apis = &context.apis;
+    cache.idle = None;
+    let Some(found) = apis.etcd(key).await? else {
+        return Ok(Loaded::Missing);
+    };
+    cache.reset_unless_for(found.meta().uid.as_ref());
+
+    let mut etcd = match found.0 {
+        Ok(etcd) => etcd,
+        Err(invalid) if invalid.metadata.deletion_timestamp.is_some() => {
+            return Ok(Loaded::Handled(
+                delete(context, key, &invalid.metadata, None).await?,
+            ));
+        }
+        Err(invalid) => {
+            report_unreadable(apis, invalid.metadata, &invalid.error).await?;
+            return Ok(Loaded::Handled(Next::AwaitChange));
+        }
+    };
+
+    let auto_reconcile = context.settings.config.auto_reconcile;
+    let mut is_approved = auto_reconcile;
+    if etcd.metadata.deletion_timestamp.is_some() {
+        match prepare_deletion(apis, key, &mut etcd, auto_reconcile).await? {
+            Stop::Now => {
+                return Ok(Loaded::Handled(
+                    delete(context, key, &etcd.metadata, Some(&etcd)).await?,
+                ));
+            }
+            // The deletion approves the scale-in that takes the members out of a shared cluster.
+            Stop::AfterLeaving => is_approved = true,
+            Stop::AfterMove => {}
+        }
+    }
+
     if std::mem::take(&mut cache.unfinished) {
         context.in_sync.forget(key);
         report_aborted_reconcile(context, &etcd).await;
     }
+
     let is_new = !has_finalizer(&etcd);
     let mut etcd = with_finalizer(context, etcd).await?;
-    let mut state = Box::pin(StateStore::load(&context.apis, &mut etcd)).await?;
-    let approved = auto_reconcile || stop == Stop::AfterLeaving;
-    if let Some(problems) = Box::pin(bootstrap::advance(
-        &context.apis,
-        &mut etcd,
-        &mut state,
-        approved,
-    ))
-    .await?
-    {
-        failures::report_invalid(context, &etcd, &problems).await?;
-        return Ok(Some(Next::RequeueAfter(REFUSED_BOOTSTRAP_RETRY)));
+    let mut store = StateStore::load(apis, &mut etcd).await?;
+    if let Some(problems) = advance_bootstrap(apis, &mut etcd, &mut store, is_approved).await? {
+        report_invalid(context, &etcd, &problems).await?;
+        return Ok(Loaded::Handled(Next::RequeueAfter(REFUSED_BOOTSTRAP_RETRY)));
     }
-    match effective_spec(&etcd, approved) {
+    let effective = match effective_spec(&etcd, is_approved) {
+        Ok(effective) => effective,
         Err(problems) => {
-            let next = failures::report_invalid(context, &etcd, &problems).await;
-            Ok(Some(next?))
+            report_invalid(context, &etcd, &problems).await?;
+            return Ok(Loaded::Handled(Next::AwaitChange));
         }
-        Ok(desired) => {
-            let (mut view, progress) =
-                Box::pin(observe_and_plan(context, key, desired, state, cache)).await?;
-            let next = Box::pin(act_and_report(&mut view, progress, is_new)).await?;
-            Ok(Some(next))
-        }
-    }
+    };
+
+    Ok(Loaded::Valid {
+        effective: Box::new(effective),
+        store: Box::new(store),
+        is_new,
+    })
 }
 
-/// Observes the cluster, and selects the replica count and the etcd version.
-async fn observe_and_plan<'a>(
-    context: &'a Context,
-    key: &'a ObjectKey,
-    desired: EffectiveSpec,
-    mut state: StateStore,
-    cache: &'a mut ReconcileCache,
-) -> Result<(EtcdView<'a>, Progress), ReconcileError> {
-    let apis = &context.apis;
-    let objects = cluster_objects(apis, key, &desired.spec).await?;
-    release_ended_task(apis, key, &mut state.current.grants).await?;
-    let mut revisions = cache.revisions(&desired.etcd);
-    let set = objects.set.as_ref();
-    let is_takeover = has_approval_expired(set, objects.update_revision(), &revisions);
-    if is_takeover {
-        state.current.approved_version = None;
+/// Advances the deletion of an Etcd. `etcd` is `None` if the Etcd cannot be parsed.
+async fn delete(
+    context: &Context,
+    key: &ObjectKey,
+    metadata: &ObjectMeta,
+    etcd: Option<&api::Etcd>,
+) -> Result<Next, ApiError> {
+    if remove(context, key, metadata).await? {
+        return Ok(Next::AwaitChange);
     }
-    let of_pods = objects.pods.values().filter_map(revision);
-    revisions.forget_if_foreign(of_pods.chain(objects.update_revision()));
-
-    // The replica count determines which members are queried.
-    let replicas = ReplicaInputs {
-        context,
-        key,
-        objects: &objects,
-        revisions: &revisions,
-        state: &state.current,
-    };
-    let (desired, mut progress) = Box::pin(replicas.plan(desired)).await?;
-    let observed = ObservedCluster::of(context, &desired.spec, objects, cache).await;
-    progress.conflict = cache.conflicts.as_ref().and_then(|it| it.failure());
-    let mut view = EtcdView {
-        context,
-        apis,
-        key,
-        cache,
-        desired,
-        state,
-        host_paths: context
-            .host_paths
-            .with_mounts_of(observed.objects.pod_specs()),
-        observed,
-        revisions,
-        template: MemberTemplate::plain(context.releases.base.0),
-        inherited_version: None,
-        is_bootstrapping_again: false,
-    };
-    progress.handshakes = view.handshakes();
-    Box::pin(check_pruned_fields(&view, &mut progress)).await?;
-
-    view.inherited_version = read_inherited_version(&view).await?;
-    view.is_bootstrapping_again = has_bootstrap_failed(&view).await?;
-    view.template = current_template(&view)?;
-    if is_takeover {
-        view.state.current.taken_over_version = Some(view.template.version);
+    if let Some(etcd) = etcd {
+        report_deleting(&context.apis, etcd).await?;
     }
-    // The target stays approved after the reconcile annotation is removed.
-    view.state.current.approved_version = Some(target_version(&view));
-    Ok((view, progress))
-}
-
-async fn act_and_report(
-    view: &mut EtcdView<'_>,
-    mut progress: Progress,
-    is_new: bool,
-) -> Result<Next, ReconcileError> {
-    if Box::pin(current_revision::finish(view)).await? {
-        return Ok(Next::RequeueAfter(STRATEGY_POLL_INTERVAL));
-    }
-    Box::pin(protect_data_before_sync(view)).await?;
-    // Nothing else changes while a member is being removed.
-    if let Some(pace) = Box::pin(advance_scale_in(view, &mut progress)).await? {
-        view.state.current.grants = settled_grants(view, &progress);
-        report_status(view, view.leases().await?, &progress).await?;
-        let delay = pace.after().unwrap_or_default();
-        return Ok(Next::RequeueAfter(delay.unsigned_abs()));
-    }
-    let synced = Box::pin(sync_objects(view, &mut progress, is_new)).await?;
-    if synced.is_break() {
-        return Ok(Next::RequeueAfter(Duration::ZERO));
-    }
-    Box::pin(update_members(view, &mut progress)).await?;
-    progress.conflict = None;
-    view.state.current.grants = settled_grants(view, &progress);
-
-    let mut leases = view.leases().await?;
-    Box::pin(fence_replaced_members(view, &leases)).await?;
-    Box::pin(settle_budget(view, &leases)).await?;
-    Box::pin(publish_data_policy(view, &leases)).await?;
-    progress.sharing = Box::pin(assess_sharing(view, &leases)).await?;
-    // All earlier steps depend on the role in a move.
-    if progress.sharing.iter().any(|it| it.role != view.role()) {
-        write_status(view, &progress).await?;
-        return Ok(Next::RequeueAfter(Duration::ZERO));
-    }
-    let (step, errors) = (progress.step.as_ref(), &mut progress.spec_errors);
-    (view.state.current.maintenance, progress.maintenance) =
-        Box::pin(maintain(view, &mut leases, step, errors)).await;
-    (view.state.current.verification, progress.verification) =
-        Box::pin(test_restores(view, &leases, step, errors)).await;
-
-    view.state.current.reported_risks = Box::pin(warn_about_risks(view)).await;
-    let reported = report_status(view, leases, &progress).await?;
-    acknowledge_request(view, &progress).await?;
-    if Box::pin(current_revision::start(view, &progress)).await? {
-        return Ok(Next::RequeueAfter(STRATEGY_POLL_INTERVAL));
-    }
-    Ok(requeue(view, &progress, reported))
+    Ok(Next::RequeueAfter(DELETION_POLL_INTERVAL))
 }
 
 async fn report_aborted_reconcile(context: &Context, etcd: &api::Etcd) {

@@ -1,11 +1,9 @@
-//! Phase 4 of a reconcile: writes the status, Events and metrics, and schedules the next reconcile.
+//! Derives the status, the metrics and the time of the next reconcile from a read-only view and from the results of the
+//! steps. No function here has a client or is `async`.
 
-mod convergence;
-pub(super) mod failures;
+pub(super) mod convergence;
 pub(super) mod inputs;
 pub(super) mod metrics;
 pub(super) mod outcome;
 pub(super) mod requeue;
-pub(super) mod risks;
 pub(super) mod status;
-pub(super) mod unreadable;

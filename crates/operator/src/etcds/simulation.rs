@@ -45,7 +45,7 @@ use self::cluster::{FakeCluster, Node};
 use self::connection::ApiConnection;
 pub(super) use self::connection::secrets;
 use self::image_faults::ImageAction;
-use super::{Context, Settings, reconcile, requeue};
+use super::{Context, Settings, reconcile};
 use crate::object_key::ObjectKey;
 use crate::ops_task::simulation::TaskController;
 use crate::workqueue::{self, BACKOFF, Next};
@@ -340,7 +340,7 @@ impl Operator {
         let releases = Releases::new(&images).unwrap();
         let now = cluster.lock().unwrap().now;
         let mut context = Context::new(client, settings, releases, network, queue);
-        context.limits.snapshot = SignedDuration::from_mins(1);
+        context.settings.limits.snapshot = SignedDuration::from_mins(1);
         Self {
             context: Arc::new(context),
             tasks: task_controller(cluster, &connection),
@@ -705,7 +705,7 @@ impl Simulation {
             self.operator.context.in_sync.forget(&object_key(&etcd));
         }
         let mut changed = std::mem::take(&mut self.cluster().server.changed);
-        if let Some(rollout) = &self.operator.context.rollout {
+        if let Some(rollout) = &self.operator.context.settings.rollout {
             let entry = |(name, etcd): (&String, &Value)| {
                 (
                     object_key(name),
@@ -752,7 +752,7 @@ impl Simulation {
     async fn reconcile(&mut self, etcd: &str) {
         self.operator.due.remove(etcd);
         let (changed, key) = (self.operator.changed.remove(etcd), object_key(etcd));
-        let idle = requeue::stay_idle(&self.operator.context, &key, |it| self.renewed(it));
+        let idle = reconcile::stay_idle(&self.operator.context, &key, |it| self.renewed(it));
         if let Some(next) = idle.filter(|_| !changed) {
             return self.requeue(etcd, next);
         }

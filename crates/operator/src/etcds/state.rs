@@ -156,7 +156,8 @@ impl StateStore {
                 namespace,
                 uid: etcd.metadata.uid.clone().unwrap_or_default(),
             };
-            Box::pin(self.write_state(apis, &identity, etcd, etcd.status.as_ref())).await?;
+            self.write_state(apis, &identity, etcd, etcd.status.as_ref())
+                .await?;
         }
         Ok(StoredGrant(()))
     }

@@ -36,12 +36,19 @@ const UNTYPED_PAGE: u32 = 50;
 /// Watches Etcds, and returns their cache.
 pub(super) fn watch_etcds(context: &Arc<Context>) -> Store<WatchedEtcd> {
     let watches = context
+        .settings
         .namespaces
         .watch(&context.apis.client, &watch_config());
     let watches = watches.into_iter().map(|events| {
         let context = Arc::clone(context);
         let entry = move |etcd: &DeserializeGuard<Etcd>| {
-            Some(context.rollout.as_ref()?.entry(etcd.0.as_ref().ok()?))
+            Some(
+                context
+                    .settings
+                    .rollout
+                    .as_ref()?
+                    .entry(etcd.0.as_ref().ok()?),
+            )
         };
         events.map_ok(move |event| map_event(event, |it| (entry(&it), it)))
     });
@@ -50,7 +57,11 @@ pub(super) fn watch_etcds(context: &Arc<Context>) -> Store<WatchedEtcd> {
 
 /// Watches the child objects of all Etcds. Returns the Lease cache.
 pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
-    let (client, namespaces, queue) = (&context.apis.client, &context.namespaces, &context.queue);
+    let (client, namespaces, queue) = (
+        &context.apis.client,
+        &context.settings.namespaces,
+        &context.queue,
+    );
     // Only the reconcile writes the state ConfigMap, so a change of it needs no further reconcile.
     let labelled = watch_config().labels(&format!(
         "{}={},{}!={}",
@@ -72,7 +83,10 @@ pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
         // Kubernetes labels a PVC with the selector of its StatefulSet.
         ApiResource::erase::<PersistentVolumeClaim>(&()),
     ];
-    if matches!(context.network_policies, NetworkPolicies::Enabled(_)) {
+    if matches!(
+        context.settings.network_policies,
+        NetworkPolicies::Enabled(_)
+    ) {
         kinds.push(ApiResource::erase::<NetworkPolicy>(&()));
     }
     for kind in kinds {
@@ -96,7 +110,7 @@ pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
     context
         .tasks
         .get_or_init(|| listen(namespaces.watch(client, &watch_config()), queue));
-    let unknown = context.config.thresholds.unknown;
+    let unknown = context.settings.config.thresholds.unknown;
     let leases = namespaces.watch::<Lease>(client, &labelled).into_iter();
     let leases =
         leases.map(|events| events.map_ok(move |event| map_event(event, |it| (unknown, it))));

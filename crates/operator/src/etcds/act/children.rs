@@ -23,6 +23,7 @@ use crate::etcds::apis::{Apis, MANAGER};
 use crate::etcds::error::Outdated;
 use crate::etcds::observe::view::EtcdView;
 use crate::host_path_owner::reserve;
+use crate::request::ApiError;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Child {
@@ -126,7 +127,7 @@ pub(crate) fn owner<'a>(view: &'a EtcdView<'_>) -> Owner<'a> {
     Owner {
         etcd: &view.spec().identity,
         set: view.stateful_set(),
-        host_paths: &view.host_paths,
+        host_paths: &view.desired.host_paths,
     }
 }
 
@@ -147,6 +148,47 @@ pub(crate) async fn bootstrap(
     all: &[Child],
 ) -> Result<Vec<Failure>, Outdated> {
     staged(all, STATEFUL_SET_STAGE, |it| create_one(apis, owner, it)).await
+}
+
+/// Deletes the Leases of externally managed members that the spec no longer lists.
+pub(crate) async fn delete_stale_leases(apis: &Apis, view: &EtcdView<'_>) -> Result<(), ApiError> {
+    if view.spec().addresses.is_empty() {
+        return Ok(());
+    }
+    let identity = &view.spec().identity;
+    let wanted: Vec<_> = view
+        .spec()
+        .members()
+        .chain([
+            identity.full_snapshot_lease(),
+            identity.delta_snapshot_lease(),
+        ])
+        .collect();
+    for lease in apis.leases(view.key).await? {
+        if !wanted.contains(&lease.name_any()) && check_ownership(&lease.metadata, identity).is_ok()
+        {
+            apis.delete(&lease).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Applies a new etcd version to the StatefulSet and then to the ConfigMap. Returns the failures.
+///
+/// The StatefulSet determines the version, so the next reconcile completes an interrupted change. In between, each
+/// version accepts the other's configuration.
+pub(crate) async fn sync_version(
+    apis: &Apis,
+    owner: Owner<'_>,
+    all: &[Child],
+) -> Result<Vec<Failure>, Outdated> {
+    let mut failures = Vec::new();
+    for component in [Component::StatefulSet, Component::ConfigMap] {
+        for child in all.iter().filter(|child| child.component == component) {
+            failures.extend(sync_one(apis, owner, child).await?);
+        }
+    }
+    Ok(failures)
 }
 
 async fn staged<'a, F>(
@@ -276,7 +318,7 @@ async fn reserve_host_paths(apis: &Apis, owner: Owner<'_>, child: &Child) -> Res
 
     let volumes =
         Vec::<Volume>::deserialize(volumes).map_err(|error| failure(error.to_string()))?;
-    let reserved = Box::pin(reserve(&apis.client, owner.host_paths, namespace, &volumes));
+    let reserved = reserve(&apis.client, owner.host_paths, namespace, &volumes);
     reserved.await.map_err(|error| failure(error.to_string()))
 }
 

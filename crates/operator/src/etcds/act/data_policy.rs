@@ -6,59 +6,67 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use kube::api::ApiResource;
 
+use crate::etcds::apis::Apis;
 use crate::etcds::observe::view::EtcdView;
 use crate::request::ApiError;
 
 /// Protects the data before a spec with a store or more members is applied. The first member's mounted configuration lags
 /// behind a scale-out, so that member could otherwise start a second cluster.
-pub(crate) async fn protect_data_before_sync(view: &mut EtcdView<'_>) -> Result<(), ApiError> {
-    let may_be_disposable = match view.state.current.data_policy {
+pub(crate) async fn protect_data_before_sync(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+) -> Result<Option<PolicyDecision>, ApiError> {
+    let may_be_disposable = match view.state.data_policy {
         Some(recorded) => recorded == DataPolicy::Disposable,
         None => view.stateful_set().is_some(),
     };
-    if may_be_disposable && decide(view, &[]).await?.policy == DataPolicy::Protected {
-        let leases = view.leases().await?;
-        publish_data_policy(view, &leases).await?;
+    if may_be_disposable && decide(apis, view, &[]).await?.policy == DataPolicy::Protected {
+        let leases = apis.leases(view.key).await?;
+        return publish_data_policy(apis, view, &leases).await.map(Some);
     }
-    Ok(())
+    Ok(None)
 }
 
-/// Updates the Lease before the state, so that an interrupted revocation is repeated.
+/// Returns the decision to record. The Lease changes before the state, so that an interrupted revocation is repeated.
 pub(crate) async fn publish_data_policy(
-    view: &mut EtcdView<'_>,
+    apis: &Apis,
+    view: &EtcdView<'_>,
     leases: &[Lease],
-) -> Result<(), ApiError> {
-    let PolicyDecision {
-        policy,
-        is_overridden,
-    } = decide(view, leases).await?;
+) -> Result<PolicyDecision, ApiError> {
+    let decision = decide(apis, view, leases).await?;
     let member = view.spec().member(0);
 
     if let Some(lease) = leases.iter().find(|lease| lease.name_any() == member) {
         let published = lease.annotations().get(DISPOSABLE).map(String::as_str);
-        if DataPolicy::from_annotation(published) != policy {
+        if DataPolicy::from_annotation(published) != decision.policy {
             let kind = ApiResource::erase::<Lease>(&());
-            view.apis
-                .change(&view.key.namespace, &kind, &member, &policy.patch())
-                .await?;
+            apis.change(
+                &view.key.namespace,
+                &kind,
+                &member,
+                &decision.policy.patch(),
+            )
+            .await?;
         }
     }
 
-    view.state.current.data_policy = Some(policy);
-    view.state.current.is_data_policy_overridden = is_overridden;
-    Ok(())
+    Ok(decision)
 }
 
-async fn decide(view: &EtcdView<'_>, leases: &[Lease]) -> Result<PolicyDecision, ApiError> {
-    let claim = match (view.state.current.data_policy, view.spec().claim(0)) {
-        (None, Some(name)) => view.apis.claim(&view.key.namespace, &name).await?,
+async fn decide(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+    leases: &[Lease],
+) -> Result<PolicyDecision, ApiError> {
+    let claim = match (view.state.data_policy, view.spec().claim(0)) {
+        (None, Some(name)) => apis.claim(&view.key.namespace, &name).await?,
         (Some(_), _) | (None, None) => None,
     };
 
     let inputs = PolicyInputs {
-        etcd: &view.desired.etcd,
+        etcd: view.etcd,
         spec: view.spec(),
-        state: &view.state.current,
+        state: view.state,
         set: view.stateful_set(),
         leases,
         claim: claim.as_ref(),

@@ -10,6 +10,7 @@ use druid_upgrade::etcd::member::MemberName;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 
+use crate::etcds::apis::Apis;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
 use crate::relay::is_serving;
@@ -17,10 +18,11 @@ use crate::relay::is_serving;
 /// `leases` must be newer than the observation of the members. A member that has just joined would otherwise lack
 /// its report.
 pub(crate) async fn fence_replaced_members(
+    apis: &Apis,
     view: &EtcdView<'_>,
     leases: &[Lease],
 ) -> Result<(), ReconcileError> {
-    let (spec, apis) = (&view.desired.spec, view.apis);
+    let spec = view.spec();
     for ordinal in 0..spec.replicas {
         let member = MemberName(spec.member(ordinal));
         let lease = leases
@@ -41,7 +43,7 @@ pub(crate) async fn fence_replaced_members(
             let note = format!(
                 "Deleted the pod of {member}, which ran on data that a recovery has replaced"
             );
-            view.warn("Fence", "MemberFenced", &note).await;
+            apis.warn(view.etcd, "Fence", "MemberFenced", &note).await;
         }
     }
     Ok(())

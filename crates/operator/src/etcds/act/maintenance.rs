@@ -1,4 +1,4 @@
-//! The maintenance step of a reconcile. With default settings and no reports, it makes no request.
+//! Runs automatic maintenance. With default settings and no reports, it makes no request.
 
 use druid_api::EtcdOpsTask;
 use druid_api::conditions::{Kind, Truth, find};
@@ -16,55 +16,83 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use kube::api::ApiResource;
 
+use crate::etcds::apis::Apis;
+use crate::etcds::observe::tasks::task_claims;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::plan::verdicts::task_claims;
 use crate::request::ApiError;
+
+/// The history to record, and what to report.
+pub(crate) struct Maintained {
+    pub(crate) history: History,
+    pub(crate) assessment: Assessment,
+    pub(crate) spec_error: Option<SpecError>,
+}
 
 /// Follows the last automatic task, and creates the next. A failed request is retried later, because it must not
 /// keep the status from being written.
 pub(crate) async fn maintain(
+    apis: &Apis,
     view: &EtcdView<'_>,
     leases: &mut [Lease],
     update: Option<&Step>,
-    errors: &mut Vec<SpecError>,
-) -> (History, Assessment) {
-    let mut history = view.state.current.maintenance.clone();
+) -> Maintained {
+    let mut history = view.state.maintenance.clone();
     if view.spec().replicas == 0 || !view.spec().runtime_components {
-        return (history, Assessment::default());
+        return Maintained {
+            history,
+            assessment: Assessment::default(),
+            spec_error: None,
+        };
     }
-    let settings = Settings::of(&view.desired.etcd).unwrap_or_else(|cause| {
-        errors.push(SpecError::InvalidMaintenance { cause });
-        Settings::disabled()
-    });
-    let mut result = follow_maintenance_task(view, &mut history, leases).await;
+
+    let (settings, spec_error) = match Settings::of(view.etcd) {
+        Ok(settings) => (settings, None),
+        Err(cause) => (
+            Settings::disabled(),
+            Some(SpecError::InvalidMaintenance { cause }),
+        ),
+    };
+
+    let mut result = follow_maintenance_task(apis, view, &mut history, leases).await;
     let reports = Reports::of(&view.desired.spec, leases);
     // A stopped upgrade leaves different versions, which allow a defragmentation only under NOSPACE.
     let awaits_update = view.is_update_unfinished() && !reports.has_nospace_alarm();
     let blocker = maintenance_blocker(view, leases, &reports, update)
         .or(awaits_update.then_some(Blocker::Updating));
-    let scheduled = accept_defragment_request(view, leases).await;
+    let scheduled = accept_defragment_request(apis, view, leases).await;
+
     history.observe(&reports);
     let mut plan = history.plan(&settings, &reports, blocker, now());
     if let Plan::CreateTask { compacts } = plan {
-        result = create_owned_task(view, history.next_task(&view.spec().identity, compacts)).await;
+        result = create_owned_task(apis, history.next_task(&view.spec().identity, compacts)).await;
         if result.is_ok() {
             history.created(&reports);
             plan = Plan::AwaitTask;
         }
     }
-    let configured = annotate_members(view, leases, history.monitor_settings(&settings)).await;
+
+    let configured =
+        annotate_members(apis, view, leases, history.monitor_settings(&settings)).await;
     let mut assessment = Assessment::new(&view.key.name, &history, &reports, plan, now());
     if let Err(error) = result.and(configured).and(scheduled) {
         tracing::warn!(%error, "automatic maintenance failed; retrying");
         assessment.retry(now());
     }
-    (history, assessment)
+    Maintained {
+        history,
+        assessment,
+        spec_error,
+    }
 }
 
 /// A task cannot reach externally managed members, so their sidecar keeps its schedule. During a move, a task would
 /// check the health of only some members, so the run is skipped.
-async fn accept_defragment_request(view: &EtcdView<'_>, leases: &[Lease]) -> Result<(), ApiError> {
-    let (spec, apis) = (&view.desired.spec, view.apis);
+async fn accept_defragment_request(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+    leases: &[Lease],
+) -> Result<(), ApiError> {
+    let spec = view.spec();
     let (namespace, name) = (&view.key.namespace, &view.key.name);
     let found = leases
         .iter()
@@ -93,10 +121,11 @@ async fn accept_defragment_request(view: &EtcdView<'_>, leases: &[Lease]) -> Res
         );
         return Ok(());
     }
-    create_owned_task(view, scheduled_task(spec, request)).await
+    create_owned_task(apis, scheduled_task(spec, request)).await
 }
 
 async fn follow_maintenance_task(
+    apis: &Apis,
     view: &EtcdView<'_>,
     history: &mut History,
     leases: &mut [Lease],
@@ -104,13 +133,12 @@ async fn follow_maintenance_task(
     if !history.is_running() {
         return Ok(());
     }
-    let object = view
-        .apis
+    let object = apis
         .task(&view.key.namespace, &history.last_task(&view.key.name))
         .await?;
     let task = object.as_ref().map(Task::of);
     if history.follow(task.as_ref(), now()) {
-        return annotate_members::<SpaceReport>(view, leases, None).await;
+        return annotate_members::<SpaceReport>(apis, view, leases, None).await;
     }
     Ok(())
 }
@@ -121,7 +149,7 @@ pub(crate) fn maintenance_blocker(
     reports: &Reports,
     update: Option<&Step>,
 ) -> Option<Blocker> {
-    let (etcd, spec) = (&view.desired.etcd, &view.desired.spec);
+    let (etcd, spec) = (view.etcd, &view.desired.spec);
     let is_updating = update.is_some_and(|it| is_progressing(it, false));
     let all_ready = etcd
         .status
@@ -134,10 +162,7 @@ pub(crate) fn maintenance_blocker(
         (!spec.has_pods(), Blocker::ExternalMembers),
         (spec.suspended, Blocker::Suspended),
         (!spec.source.is_empty() || is_shared, Blocker::Moving),
-        (
-            view.state.current.grants.is_held_by_controller(),
-            Blocker::Updating,
-        ),
+        (view.state.grants.is_held_by_controller(), Blocker::Updating),
         // An upgrade waits for the end of a NOSPACE alarm, so the cure must not wait for the upgrade.
         (
             is_updating && !reports.has_nospace_alarm(),
@@ -153,11 +178,7 @@ pub(crate) fn maintenance_blocker(
         .find_map(|(applies, blocker)| applies.then_some(blocker))
 }
 
-pub(crate) async fn create_owned_task(
-    view: &EtcdView<'_>,
-    task: EtcdOpsTask,
-) -> Result<(), ApiError> {
-    let apis = view.apis;
+pub(crate) async fn create_owned_task(apis: &Apis, task: EtcdOpsTask) -> Result<(), ApiError> {
     match apis.create_task(&task).await {
         // etcd-druid's CRD prunes the operation, and the API server rejects the empty config.
         Err(error) if error.status() == Some(422) => {
@@ -169,6 +190,7 @@ pub(crate) async fn create_owned_task(
 
 /// Stores `value` in each member Lease that has another value, and drops the outdated value from `leases`.
 async fn annotate_members<A: LeaseAnnotation + PartialEq>(
+    apis: &Apis,
     view: &EtcdView<'_>,
     leases: &mut [Lease],
     value: Option<A>,
@@ -178,8 +200,7 @@ async fn annotate_members<A: LeaseAnnotation + PartialEq>(
         let name = lease.name_any();
         if A::read(lease.annotations()) != value && view.spec().members().any(|it| it == name) {
             let patch = A::patch(value.as_ref());
-            view.apis
-                .change(&view.key.namespace, &kind, &name, &patch)
+            apis.change(&view.key.namespace, &kind, &name, &patch)
                 .await?;
             lease.annotations_mut().remove(A::NAME);
         }

@@ -9,14 +9,18 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::ApiResource;
 
 use super::children::{Child, child};
+use crate::etcds::apis::Apis;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
 use crate::request::ApiError;
 
 /// Returns the policy to apply, if policies are enabled and the Etcd has pods.
-pub(super) async fn desired_policy(view: &EtcdView<'_>) -> Result<Option<Child>, ReconcileError> {
+pub(crate) async fn desired_policy(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+) -> Result<Option<Child>, ReconcileError> {
     let spec = view.spec();
-    let NetworkPolicies::Enabled(allowed) = &view.context.network_policies else {
+    let NetworkPolicies::Enabled(allowed) = &view.settings.network_policies else {
         return Ok(None);
     };
     if !spec.has_pods() {
@@ -24,7 +28,7 @@ pub(super) async fn desired_policy(view: &EtcdView<'_>) -> Result<Option<Child>,
     }
 
     let policy = if view.role().is_shared() {
-        let leases = view.leases().await?;
+        let leases = apis.leases(view.key).await?;
         let target = Marks::of(spec, &leases).target();
         let mut policy = network_policy(spec, allowed, target.as_ref());
         detach(&mut policy.metadata);
@@ -36,17 +40,20 @@ pub(super) async fn desired_policy(view: &EtcdView<'_>) -> Result<Option<Child>,
 }
 
 /// Deletes the policy after policies were disabled. It would otherwise keep blocking peers.
-pub(super) async fn delete_disabled_policy(view: &EtcdView<'_>) -> Result<(), ApiError> {
-    if view.context.network_policies != NetworkPolicies::Disabled {
+pub(crate) async fn delete_disabled_policy(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+) -> Result<(), ApiError> {
+    if view.settings.network_policies != NetworkPolicies::Disabled {
         return Ok(());
     }
 
     let etcd = &view.spec().identity;
     let kind = ApiResource::erase::<NetworkPolicy>(&());
     let name = network_policy_name(etcd);
-    match view.apis.child(&etcd.namespace, &kind, &name).await? {
+    match apis.child(&etcd.namespace, &kind, &name).await? {
         Some(policy) if is_owned_by(&policy.metadata, &etcd.uid) => {
-            let deleted = view.apis.delete_child(&etcd.namespace, &kind, &policy);
+            let deleted = apis.delete_child(&etcd.namespace, &kind, &policy);
             deleted.await
         }
         Some(_) | None => Ok(()),

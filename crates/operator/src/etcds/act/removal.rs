@@ -1,11 +1,9 @@
 //! Deletes an Etcd: first the objects that it owns, then its finalizer. PVCs are kept, because they hold the data.
 
 use druid_api::{Etcd, names};
-use druid_common::clock::now;
 use druid_operator_core::etcds::sharing::{Role, Stop, marks, stop};
 use druid_operator_core::etcds::{effective_spec, state};
 use druid_operator_core::render::{is_owned_by, owner_labels};
-use druid_operator_core::status::operation::{Operation, OperationKind, Outcome};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt as _;
 use kube::api::{Api, ApiResource, ListParams, ObjectMeta, PostParams};
@@ -81,13 +79,11 @@ async fn is_namespace_terminating(apis: &Apis, key: &ObjectKey) -> bool {
         .is_err_and(|it| it.status() == Some(403) && it.to_string().contains("is being terminated"))
 }
 
-/// Deletes the Etcd's objects, unless they are to be orphaned. `etcd` is `None` if it cannot be parsed. Returns `true`
-/// once the operator's finalizer is removed.
+/// Deletes the Etcd's objects, unless they are to be orphaned. Returns `true` once the operator's finalizer is removed.
 pub(crate) async fn remove(
     context: &Context,
     key: &ObjectKey,
     metadata: &ObjectMeta,
-    etcd: Option<&Etcd>,
 ) -> Result<bool, ApiError> {
     let apis = &context.apis;
     let finalizers = metadata.finalizers.clone().unwrap_or_default();
@@ -97,17 +93,6 @@ pub(crate) async fn remove(
     let orphans = finalizers.iter().any(|it| it == ORPHAN);
     let uid = metadata.uid.as_deref().unwrap_or_default();
     if !orphans && remove_children(context, key, uid).await? > 0 {
-        if let Some(etcd) = etcd {
-            let mut status = etcd.status.clone().unwrap_or_default();
-            let operation = Operation {
-                kind: OperationKind::Delete,
-                outcome: Outcome::Processing(None),
-            };
-            operation.apply(&mut status, uid, now());
-            if etcd.status.as_ref() != Some(&status) {
-                apis.write_status(etcd, &status).await?;
-            }
-        }
         return Ok(false);
     }
     let rest: Vec<_> = finalizers
@@ -129,7 +114,7 @@ async fn remove_children(context: &Context, key: &ObjectKey, uid: &str) -> Resul
     let labels: Vec<_> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
     let params = ListParams::default().labels(&labels.join(","));
     let mut left = 0;
-    for kind in kinds(&context.network_policies) {
+    for kind in kinds(&context.settings.network_policies) {
         let api: Api<kube::api::DynamicObject> =
             Api::namespaced_with(apis.client.clone(), &key.namespace, &kind);
         let found = with_timeout("list objects", api.list(&params)).await?;

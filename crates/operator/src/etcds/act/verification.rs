@@ -1,4 +1,4 @@
-//! The restore test step of a reconcile. It reads tasks from the watch cache, so it makes no request between tests.
+//! Schedules restore tests. Tasks are read from the watch cache, so there is no request between tests.
 //!
 //! A failed test is stored and reported before the task that repairs the backup is created.
 
@@ -13,6 +13,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 
 use super::maintenance::{create_owned_task, maintenance_blocker};
+use crate::etcds::Context;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::restore_tests::{
     has_running_members, schedule_text, timetable_of, verification_schedule,
@@ -24,44 +25,66 @@ const BLOCKED_RECHECK: SignedDuration = SignedDuration::from_secs(30);
 /// A result is stored and reported before the task that follows from it is created.
 const RECORDED_RECHECK: SignedDuration = SignedDuration::from_secs(1);
 
+/// The history to record, and what to report.
+pub(crate) struct RestoreTests {
+    pub(crate) history: Option<Box<History>>,
+    pub(crate) report: Report,
+    pub(crate) spec_error: Option<SpecError>,
+}
+
 /// Records finished restore tests, and creates the next. A failed request is retried later, because it must not keep
 /// the status from being written.
 pub(crate) async fn test_restores(
+    context: &Context,
     view: &EtcdView<'_>,
     leases: &[Lease],
     update: Option<&Step>,
-    errors: &mut Vec<SpecError>,
-) -> (Option<Box<History>>, Report) {
-    if view.desired.etcd.spec.backup.store.is_none() {
-        return (None, Report::new(&view.key.name, None, None));
+) -> RestoreTests {
+    if view.etcd.spec.backup.store.is_none() {
+        return RestoreTests {
+            history: None,
+            report: Report::new(&view.key.name, None, None),
+            spec_error: None,
+        };
     }
-    let schedule = verification_schedule(view).unwrap_or_else(|error| {
-        errors.push(error);
-        None
-    });
-    let mut history = view.state.current.verification.clone().unwrap_or_default();
-    history.set_schedule(schedule_text(view).filter(|_| schedule.is_some()), now());
-    let advanced = advance_restore_tests(view, &mut history, schedule.as_ref(), leases, update);
+
+    let (schedule, spec_error) = match verification_schedule(view) {
+        Ok(schedule) => (schedule, None),
+        Err(error) => (None, Some(error)),
+    };
+    let mut history = view.state.verification.clone().unwrap_or_default();
+    history.set_schedule(schedule.as_ref().and(schedule_text(view)), now());
+
+    let advanced = advance_restore_tests(
+        context,
+        view,
+        &mut history,
+        schedule.as_ref(),
+        leases,
+        update,
+    );
     let recheck_at = advanced.await.unwrap_or_else(|error| {
         tracing::warn!(%error, "scheduling the restore test failed; retrying");
         now().checked_add(BLOCKED_RECHECK).ok()
     });
-    let report = Report::new(&view.key.name, Some(&history), recheck_at);
-    (
-        Some(history).filter(|it| **it != History::default()),
-        report,
-    )
+
+    RestoreTests {
+        report: Report::new(&view.key.name, Some(&history), recheck_at),
+        history: Some(history).filter(|history| **history != History::default()),
+        spec_error,
+    }
 }
 
 /// Returns when the step has to run again.
 async fn advance_restore_tests(
+    context: &Context,
     view: &EtcdView<'_>,
     history: &mut History,
     schedule: Option<&CronSchedule>,
     leases: &[Lease],
     update: Option<&Step>,
 ) -> Result<Option<Timestamp>, ApiError> {
-    let runs = restore_tests(view, history).await?;
+    let runs = restore_tests(context, view, history).await?;
     let has_news = history.record(&view.key.name, &runs);
     let timetable = || schedule.map(|it| timetable_of(view, it));
     let Some(due) = history
@@ -84,22 +107,26 @@ async fn advance_restore_tests(
     if is_blocked {
         return Ok(now().checked_add(BLOCKED_RECHECK).ok());
     }
-    create_owned_task(view, history.next_task(&view.spec().identity, due)).await?;
+    create_owned_task(&context.apis, history.next_task(&view.spec().identity, due)).await?;
     history.created(timetable(), now());
     Ok(None)
 }
 
 /// Returns the Etcd's `verifyBackup` tasks. The cache may not have the task that was created last.
-async fn restore_tests(view: &EtcdView<'_>, history: &History) -> Result<Vec<Run>, ApiError> {
-    let created = view.desired.etcd.creation_timestamp().map(|it| it.0);
-    let mut runs = view.context.tasks.get().map_or_else(Vec::new, |tasks| {
+async fn restore_tests(
+    context: &Context,
+    view: &EtcdView<'_>,
+    history: &History,
+) -> Result<Vec<Run>, ApiError> {
+    let created = view.etcd.creation_timestamp().map(|it| it.0);
+    let mut runs = context.tasks.get().map_or_else(Vec::new, |tasks| {
         tasks.filter_map(|key, task| task.restore_test_of(key, view.key))
     });
     runs.retain(|it| Some(it.created) >= created);
     if let Some(name) = history.running_task(&view.key.name)
         && runs.iter().all(|it| it.name != name)
     {
-        let task = view.apis.task(&view.key.namespace, &name).await?;
+        let task = context.apis.task(&view.key.namespace, &name).await?;
         runs.extend(task.as_ref().and_then(Run::of));
     }
     Ok(runs)

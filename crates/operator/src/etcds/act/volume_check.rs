@@ -1,12 +1,10 @@
 //! Reads the existing PVCs of an Etcd without state, before its StatefulSet is created.
 
-use std::ops::ControlFlow::{self, Break, Continue};
-
 use druid_api::names::SKIP_VOLUME_CHECK;
 use druid_common::clock::now;
 use druid_etcd_format::data_dir::summary::DataSummary;
+use druid_operator_core::etcds::Predecessor;
 use druid_operator_core::etcds::in_place::template_of;
-use druid_operator_core::etcds::ready;
 use druid_operator_core::etcds::volume_check::{VolumeCheck, may_have_data};
 use druid_operator_core::render::{SpecError, service_account, volume_check_job};
 use druid_operator_core::status::operation::{Component, Failure};
@@ -16,92 +14,89 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
 use super::children::{child, owner, sync_one};
+use crate::etcds::apis::Apis;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::plan::progress::Progress;
+use crate::etcds::plan::progress::refusal;
 use crate::etcds::plan::render::rendered;
 use crate::etcds::plan::version::target_version;
-use crate::etcds::report::status::write_status;
 use crate::request::ApiError;
 
 /// A PVC, with the ordinal of its member.
 type MemberClaim = (u16, PersistentVolumeClaim);
 
-/// Stores the result in the state. Breaks until a reconcile has selected the version with that result.
+/// The state of the check. The StatefulSet may be created only after `NotNeeded`.
+pub(crate) enum VolumeCheckResult {
+    /// No PVC has data, or the state already has the result for these PVCs.
+    NotNeeded,
+    /// The pods of an earlier Etcd of the same name are terminating.
+    PodsTerminating,
+    Running,
+    Failed(Failure),
+    /// The Jobs may be deleted once the result is stored.
+    Finished {
+        predecessor: Box<Predecessor>,
+        jobs: Vec<Job>,
+    },
+}
+
+/// Starts or polls the Jobs that read the PVCs.
 pub(crate) async fn check_volumes(
-    view: &mut EtcdView<'_>,
-    progress: &mut Progress,
-) -> Result<ControlFlow<()>, ReconcileError> {
-    if view.pods().any(ready) {
-        view.state.current.predecessor = None;
-    }
-    if view.stateful_set().is_some() || !view.revisions.is_empty() || !progress.failures.is_empty()
-    {
-        return Ok(Continue(()));
-    }
-    let claims = existing_claims(view).await?;
+    apis: &Apis,
+    view: &EtcdView<'_>,
+) -> Result<VolumeCheckResult, ReconcileError> {
+    let claims = existing_claims(apis, view).await?;
     let pods = if claims.is_empty() {
         Vec::new()
     } else {
-        view.apis.pods(view.key).await?
+        apis.pods(view.key).await?
     };
     if pods.iter().any(is_terminating) {
-        progress.pending_check = Some("the pods of an earlier Etcd are terminating".to_owned());
-        return Ok(Break(()));
+        return Ok(VolumeCheckResult::PodsTerminating);
     }
-    let uids: Vec<_> = claims.iter().filter_map(|it| it.1.uid()).collect();
-    let mut known = view.state.current.predecessor.clone().unwrap_or_default();
-    if known.covers(&uids, view.catalog()) {
-        return Ok(Continue(()));
+
+    let uids: Vec<_> = claims.iter().filter_map(|(_, claim)| claim.uid()).collect();
+    let mut predecessor = view.state.predecessor.clone().unwrap_or_default();
+    if predecessor.covers(&uids, view.catalog()) {
+        return Ok(VolumeCheckResult::NotNeeded);
     }
+
     let Some(jobs) = jobs(view, &claims, &pods) else {
-        return Ok(Continue(()));
+        return Ok(VolumeCheckResult::NotNeeded);
     };
     if !jobs.is_empty()
-        && let Some(failure) = Box::pin(sync_service_account(view)).await?
+        && let Some(failure) = sync_service_account(apis, view).await?
     {
-        progress.failures.push(failure);
-        return Ok(Break(()));
+        return Ok(VolumeCheckResult::Failed(failure));
     }
-    let (result, claim) = read_claims(view, &claims, &jobs).await?;
-    known.is_unchecked = result == VolumeCheck::Unsupported;
-    let pending = "reading the etcd version and the members from the existing PVCs";
-    known.data = match result {
+
+    let failed =
+        |problem: SpecError| VolumeCheckResult::Failed(refusal(view.key, problem.with_remedy()));
+    let (result, claim) = read_claims(apis, view, &claims, &jobs).await?;
+    predecessor.is_unchecked = result == VolumeCheck::Unsupported;
+    predecessor.data = match result {
         VolumeCheck::Data(data) => data,
         VolumeCheck::NoData | VolumeCheck::Unsupported => DataSummary::default(),
-        VolumeCheck::Running => {
-            progress.pending_check = Some(pending.to_owned());
-            return Ok(Break(()));
-        }
-        VolumeCheck::Failed(why) => {
-            progress.refuse(
-                view.key,
-                [SpecError::VolumeCheckFailed { claim, why }.with_remedy()],
-            );
-            return Ok(Break(()));
-        }
+        VolumeCheck::Running => return Ok(VolumeCheckResult::Running),
+        VolumeCheck::Failed(why) => return Ok(failed(SpecError::VolumeCheckFailed { claim, why })),
     };
-    if let Some(problem) = known.check_image(view.catalog()) {
-        progress.refuse(view.key, [problem.with_remedy()]);
-        return Ok(Break(()));
+    if let Some(problem) = predecessor.check_image(view.catalog()) {
+        return Ok(failed(problem));
     }
-    report_data(view, &claim, &known.data).await;
-    known.record_check(uids, view.catalog());
-    view.state.current.predecessor = Some(known);
-    progress.pending_check = Some(pending.to_owned());
-    write_status(view, progress).await?;
-    // Even a finished pod keeps its PVC from being deleted.
-    for job in &jobs {
-        view.apis.delete_check(job, view.spec()).await?;
-    }
-    Ok(Break(()))
+
+    report_data(apis, view, &claim, &predecessor.data).await;
+    predecessor.record_check(uids, view.catalog());
+    Ok(VolumeCheckResult::Finished { predecessor, jobs })
 }
 
 /// The Jobs run as the members' service account, before the Etcd's other objects are created.
-async fn sync_service_account(view: &EtcdView<'_>) -> Result<Option<Failure>, ReconcileError> {
-    let account = service_account(view.spec(), &view.context.render);
+async fn sync_service_account(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+) -> Result<Option<Failure>, ReconcileError> {
+    let account = service_account(view.spec(), &view.settings.render);
     let account = child(Component::ServiceAccount, &account)?;
-    Ok(sync_one(view.apis, owner(view), &account).await?)
+    Ok(sync_one(apis, owner(view), &account).await?)
 }
 
 /// The StatefulSet controller fails to create a pod whose name is taken, and its backoff soon reaches minutes. A pod on a
@@ -113,11 +108,11 @@ fn is_terminating(pod: &Pod) -> bool {
         .is_some_and(|it| it.0 > now())
 }
 
-async fn existing_claims(view: &EtcdView<'_>) -> Result<Vec<MemberClaim>, ApiError> {
+async fn existing_claims(apis: &Apis, view: &EtcdView<'_>) -> Result<Vec<MemberClaim>, ApiError> {
     let (spec, mut claims) = (view.spec(), Vec::new());
     for ordinal in 0..spec.replicas.max(1) {
         if let Some(name) = spec.claim(ordinal).filter(|_| spec.has_pods()) {
-            let claim = view.apis.claim(&view.key.namespace, &name).await?;
+            let claim = apis.claim(&view.key.namespace, &name).await?;
             claims.extend(claim.filter(may_have_data).map(|it| (ordinal, it)));
         }
     }
@@ -151,21 +146,18 @@ fn jobs(view: &EtcdView<'_>, claims: &[MemberClaim], pods: &[Pod]) -> Option<Vec
 
 /// Returns the deciding result, with the name of its PVC.
 async fn read_claims(
+    apis: &Apis,
     view: &EtcdView<'_>,
     claims: &[MemberClaim],
     jobs: &[Job],
 ) -> Result<(VolumeCheck, String), ApiError> {
-    let is_skipped = view
-        .desired
-        .etcd
-        .annotations()
-        .contains_key(SKIP_VOLUME_CHECK);
+    let is_skipped = view.etcd.annotations().contains_key(SKIP_VOLUME_CHECK);
     let (mut result, mut name) = (VolumeCheck::NoData, String::new());
     for ((ordinal, claim), job) in claims.iter().zip(jobs) {
         let check = if is_skipped {
             VolumeCheck::Unsupported
         } else {
-            run(view, job).await?
+            run(apis, view, job).await?
         };
         if check.replaces(&result, *ordinal) {
             (result, name) = (check, claim.name_any());
@@ -177,18 +169,19 @@ async fn read_claims(
     Ok((result, name))
 }
 
-async fn run(view: &EtcdView<'_>, job: &Job) -> Result<VolumeCheck, ApiError> {
-    match view.apis.run_check(job, view.spec()).await {
+async fn run(apis: &Apis, view: &EtcdView<'_>, job: &Job) -> Result<VolumeCheck, ApiError> {
+    match apis.run_check(job, view.spec()).await {
         Ok(observed) => Ok(VolumeCheck::of(&observed, now())),
         Err(error) if error.is_rejection() => Ok(VolumeCheck::Failed(error.to_string())),
         Err(error) => Err(error),
     }
 }
 
-async fn report_data(view: &EtcdView<'_>, claim: &str, data: &DataSummary) {
+async fn report_data(apis: &Apis, view: &EtcdView<'_>, claim: &str, data: &DataSummary) {
     if let Some(version) = data.version {
         let members = data.members.join(", ");
         let note = format!("PVC {claim} has data of etcd {version}, with the members {members}");
-        view.notify("Start", "ExistingDataFound", &note).await;
+        apis.notify(view.etcd, "Start", "ExistingDataFound", &note)
+            .await;
     }
 }

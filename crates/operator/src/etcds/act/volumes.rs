@@ -11,10 +11,12 @@ use druid_upgrade::etcd::cluster::Answered;
 use druid_upgrade::problem::Diagnostic as _;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::ResourceExt;
+use kube::ResourceExt as _;
 use kube::api::ApiResource;
 use serde_json::json;
 
+use crate::etcds::apis::Apis;
+use crate::etcds::cache::ClaimCache;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
 use crate::request::ApiError;
@@ -22,22 +24,24 @@ use crate::request::ApiError;
 /// Expands the PVCs directly, because a StatefulSet's volume claim template is immutable. Returns an error for each
 /// PVC that cannot be resized. The template says nothing about a PVC: a new one gets its size, but a kept one does not.
 pub(crate) async fn expand_volumes(
-    view: &mut EtcdView<'_>,
+    apis: &Apis,
+    view: &EtcdView<'_>,
+    cache: &mut ClaimCache,
 ) -> Result<Vec<SpecError>, ReconcileError> {
     let Ok(pods) = &view.spec().pods else {
         return Ok(Vec::new());
     };
-    if view.cache.are_claims_in_sync || !view.spec().has_pods() {
+    if cache.are_in_sync || !view.spec().has_pods() {
         return Ok(Vec::new());
     }
 
     let wanted = pods.volume.capacity;
     let is_template_current = view.observed.objects.capacity() == Some(wanted.value());
-    if !is_template_current || is_reconcile_requested(&view.desired.etcd) {
-        view.cache.unexpandable_claims.clear();
+    if !is_template_current || is_reconcile_requested(view.etcd) {
+        cache.unexpandable.clear();
     }
 
-    let (apis, namespace) = (view.apis, &view.key.namespace);
+    let namespace = &view.key.namespace;
     let kind = ApiResource::erase::<PersistentVolumeClaim>(&());
     let (mut complete, mut problems) = (true, Vec::new());
     for ordinal in 0..view.spec().replicas {
@@ -50,7 +54,7 @@ pub(crate) async fn expand_volumes(
             continue;
         };
         let uid = claim.uid().unwrap_or_default();
-        if view.cache.unexpandable_claims.contains(&uid) {
+        if cache.unexpandable.contains(&uid) {
             continue;
         }
 
@@ -77,23 +81,30 @@ pub(crate) async fn expand_volumes(
         // Such a PVC predates the StatefulSet, so no change of the spec has failed. An error would fail every reconcile of
         // a Gardener shoot, whose operator may not patch PVCs.
         if is_template_current {
-            view.warn("Reconcile", "VolumeNotExpanded", &problem.with_remedy())
-                .await;
-            view.cache.unexpandable_claims.push(uid);
+            apis.warn(
+                view.etcd,
+                "Reconcile",
+                "VolumeNotExpanded",
+                &problem.with_remedy(),
+            )
+            .await;
+            cache.unexpandable.push(uid);
             continue;
         }
         complete = false;
         problems.push(problem);
     }
-    view.cache.are_claims_in_sync = complete;
+    cache.are_in_sync = complete;
     Ok(problems)
 }
 
 /// Deletes the unused PVCs that keep the pods of a scale-out pending. Returns the remedy if the user has to do that.
 pub(crate) async fn delete_leftover_claims(
+    apis: &Apis,
     view: &EtcdView<'_>,
 ) -> Result<Option<String>, ApiError> {
-    let (apis, spec, objects) = (view.apis, view.spec(), &view.observed.objects);
+    let spec = view.spec();
+    let objects = &view.observed.objects;
     let scaling = view
         .status()
         .and_then(|it| find(it, Kind::ScaleOperationComplete));
@@ -106,7 +117,7 @@ pub(crate) async fn delete_leftover_claims(
     if view.pods().all(is_scheduled) {
         return Ok(None);
     }
-    let (pods, leases) = (&objects.pods, &view.leases().await?);
+    let (pods, leases) = (&objects.pods, &apis.leases(view.key).await?);
     let placement = Placement { spec, pods, leases };
     for ordinal in 0..spec.replicas {
         let pod = placement.pending_new_pod(ordinal, listed, now());
@@ -120,11 +131,13 @@ pub(crate) async fn delete_leftover_claims(
         let deleted = match LeftoverClaim::of(&claim, pod, started).zip(lease) {
             None => continue,
             Some((LeftoverClaim::Retained, _)) => false,
-            Some((LeftoverClaim::Unused, lease)) => match delete_claim(view, &claim, lease).await {
-                Ok(()) => true,
-                Err(error) if error.status() == Some(403) => false,
-                Err(error) => return Err(error),
-            },
+            Some((LeftoverClaim::Unused, lease)) => {
+                match delete_claim(apis, &view.key.namespace, &claim, lease).await {
+                    Ok(()) => true,
+                    Err(error) if error.status() == Some(403) => false,
+                    Err(error) => return Err(error),
+                }
+            }
         };
         if !deleted {
             let pod = spec.pod(ordinal);
@@ -134,18 +147,19 @@ pub(crate) async fn delete_leftover_claims(
         }
         apis.delete(pod).await?;
         let note = format!("Deleted the unused PVC {name} of a pending new member");
-        view.notify("Scale", "UnusedClaimDeleted", &note).await;
+        apis.notify(view.etcd, "Scale", "UnusedClaimDeleted", &note)
+            .await;
     }
     Ok(None)
 }
 
 /// Fails with a conflict if the member's Lease has changed, because the PVC may then belong to a member that has started.
 pub(super) async fn delete_claim(
-    view: &EtcdView<'_>,
+    apis: &Apis,
+    namespace: &str,
     claim: &PersistentVolumeClaim,
     lease: &Lease,
 ) -> Result<(), ApiError> {
-    let (apis, namespace) = (view.apis, &view.key.namespace);
     let unchanged = json!({ "metadata": { "resourceVersion": lease.resource_version() } });
     let kind = ApiResource::erase::<Lease>(&());
     apis.change(namespace, &kind, &lease.name_any(), &unchanged)

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
 
 use druid_etcd::{Client, Login, Pem, TlsConfig, TlsError};
 use druid_operator_core::etcds::{ClientTls, Connection, connection, endpoint};
@@ -20,7 +21,7 @@ const KEY: &str = "tls.key";
 
 /// Why the client certificates are unavailable.
 #[derive(Debug, Error)]
-enum MembersError {
+pub(crate) enum SecretError {
     #[error(transparent)]
     Api(#[from] ApiError),
     #[error("Secret {0} does not exist; create it")]
@@ -29,11 +30,33 @@ enum MembersError {
     NoKey { secret: String, key: String },
 }
 
+/// Why a member has no client.
+#[derive(Debug, Error)]
+pub(crate) enum NoClient {
+    #[error("it has no pod")]
+    NoPod,
+    #[error("its pod has no address")]
+    NoAddress,
+    #[error("its certificates were not read")]
+    CertificatesNotRead,
+    /// All members that use a Secret share the error.
+    #[error(transparent)]
+    Secret(#[from] Arc<SecretError>),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error(transparent)]
+    Endpoint(#[from] druid_etcd::ParseEndpointError),
+    #[error(transparent)]
+    Client(#[from] druid_etcd::Error),
+}
+
+pub(crate) type MemberClients = Vec<(MemberName, MemberClient)>;
+
 /// What the operator needs to call the members.
 #[derive(Default)]
 pub(crate) struct Certificates {
     /// The client certificates, or the error from reading them, by the Secrets that hold them.
-    pairs: BTreeMap<ClientTls, Result<Pair, String>>,
+    pairs: BTreeMap<ClientTls, Result<Pair, Arc<SecretError>>>,
     /// The usable passwords of `spec.auth`.
     passwords: Credentials,
 }
@@ -57,7 +80,7 @@ pub(crate) async fn certificates(
     let needed: BTreeSet<_> = pods.filter_map(|it| connection(it).tls).collect();
     for tls in needed {
         let found = pair(apis, namespace, &tls).await;
-        all.pairs.insert(tls, found.map_err(|it| it.to_string()));
+        all.pairs.insert(tls, found.map_err(Arc::new));
     }
     if let Some(auth) = &spec.auth {
         for (user, at) in auth.passwords() {
@@ -73,7 +96,7 @@ pub(crate) async fn certificates(
 }
 
 /// Returns the TLS configuration for members of a source cluster, using the certificates of the Etcd's own sidecars.
-pub(crate) async fn client_tls(apis: &Apis, spec: &Spec) -> Result<Option<TlsConfig>, String> {
+pub(crate) async fn client_tls(apis: &Apis, spec: &Spec) -> Result<Option<TlsConfig>, NoClient> {
     let Some(tls) = spec.pods.iter().find_map(|it| it.client_tls.clone()) else {
         return Ok(None);
     };
@@ -83,22 +106,18 @@ pub(crate) async fn client_tls(apis: &Apis, spec: &Spec) -> Result<Option<TlsCon
         client: tls.client,
     };
     let namespace = &spec.identity.namespace;
-    let pair = pair(apis, namespace, &tls)
-        .await
-        .map_err(|it| it.to_string())?;
-    pair.config(namespace, &tls)
-        .map(Some)
-        .map_err(|it| it.to_string())
+    let pair = pair(apis, namespace, &tls).await.map_err(Arc::new)?;
+    Ok(Some(pair.config(namespace, &tls)?))
 }
 
-async fn pair(apis: &Apis, namespace: &str, tls: &ClientTls) -> Result<Pair, MembersError> {
+async fn pair(apis: &Apis, namespace: &str, tls: &ClientTls) -> Result<Pair, SecretError> {
     let ca_secret = secret(apis, namespace, &tls.ca).await?;
     let own = secret(apis, namespace, &tls.client).await?;
     Pair::read(tls, &ca_secret, &own)
 }
 
 impl Pair {
-    fn read(tls: &ClientTls, ca_secret: &Secret, own: &Secret) -> Result<Self, MembersError> {
+    fn read(tls: &ClientTls, ca_secret: &Secret, own: &Secret) -> Result<Self, SecretError> {
         let [ca, certificate, key] = [
             value(ca_secret, &tls.ca, &tls.ca_key)?,
             value(own, &tls.client, TLS_CERTIFICATE)?,
@@ -128,15 +147,15 @@ impl Pair {
     }
 }
 
-async fn secret(apis: &Apis, namespace: &str, name: &str) -> Result<Secret, MembersError> {
+async fn secret(apis: &Apis, namespace: &str, name: &str) -> Result<Secret, SecretError> {
     let found = apis.secret(namespace, name).await?;
-    found.ok_or_else(|| MembersError::Missing(format!("{namespace}/{name}")))
+    found.ok_or_else(|| SecretError::Missing(format!("{namespace}/{name}")))
 }
 
-fn value(secret: &Secret, name: &str, key: &str) -> Result<Vec<u8>, MembersError> {
+fn value(secret: &Secret, name: &str, key: &str) -> Result<Vec<u8>, SecretError> {
     let data = secret.data.as_ref().and_then(|it| it.get(key));
     data.map(|it| it.0.clone())
-        .ok_or_else(|| MembersError::NoKey {
+        .ok_or_else(|| SecretError::NoKey {
             secret: name.to_owned(),
             key: key.to_owned(),
         })
@@ -162,9 +181,9 @@ struct CachedClient {
 
 #[derive(Debug, Default)]
 pub(crate) struct ReachableMembers {
-    pub(crate) members: Vec<(MemberName, MemberClient)>,
+    pub(crate) members: MemberClients,
     /// The reason for each member that has no client.
-    pub(crate) others: BTreeMap<MemberName, String>,
+    pub(crate) others: BTreeMap<MemberName, NoClient>,
 }
 
 impl Clients {
@@ -173,7 +192,7 @@ impl Clients {
     }
 
     /// Returns a client for each member whose pod has an address.
-    pub(crate) fn of(
+    pub(crate) fn for_pods(
         &mut self,
         spec: &Spec,
         pods: &BTreeMap<String, Pod>,
@@ -191,7 +210,7 @@ impl Clients {
             let before = known.remove(&name);
             let pod = pods.get(&spec.pod(ordinal));
             let found = match pod {
-                None => Err("it has no pod".to_owned()),
+                None => Err(NoClient::NoPod),
                 Some(pod) => reach(spec, pod, before, certificates),
             };
             match found {
@@ -219,8 +238,8 @@ fn reach(
     pod: &Pod,
     before: Option<CachedClient>,
     certificates: &Certificates,
-) -> Result<CachedClient, String> {
-    let address = endpoint(pod).ok_or("its pod has no address")?;
+) -> Result<CachedClient, NoClient> {
+    let address = endpoint(pod).ok_or(NoClient::NoAddress)?;
     let connection = connection(pod);
     let uid = pod.metadata.uid.clone().unwrap_or_default();
     let of = (uid, address.to_owned(), connection.clone());
@@ -230,8 +249,8 @@ fn reach(
         Some(tls) => match certificates.pairs.get(tls) {
             Some(Ok(pair)) => Some((tls, pair)),
             // Keep the cached client until its certificates are known to have changed.
-            Some(Err(why)) => return before.ok_or_else(|| why.clone()),
-            None => return before.ok_or_else(|| "its certificates were not read".to_owned()),
+            Some(Err(why)) => return before.ok_or_else(|| Arc::clone(why).into()),
+            None => return before.ok_or(NoClient::CertificatesNotRead),
         },
     };
     let fingerprint = pair.map(|(_, it)| it.fingerprint);
@@ -245,7 +264,7 @@ fn reach(
     let tls = match pair {
         None => None,
         Some((tls, pair)) => {
-            let config = pair.config(namespace, tls).map_err(|it| it.to_string())?;
+            let config = pair.config(namespace, tls)?;
             Some(config.for_server(&name))
         }
     };
@@ -255,9 +274,8 @@ fn reach(
     } else {
         address.to_owned()
     };
-    let endpoint = format!("{scheme}://{host}:{}", connection.port).parse();
-    let endpoint = endpoint.map_err(|it: druid_etcd::ParseEndpointError| it.to_string())?;
-    let client = Client::new(endpoint, tls.as_ref()).map_err(|it| it.to_string())?;
+    let endpoint = format!("{scheme}://{host}:{}", connection.port).parse()?;
+    let client = Client::new(endpoint, tls.as_ref())?;
     Ok(CachedClient {
         of,
         fingerprint,
@@ -281,7 +299,7 @@ mod tests {
         };
         let pair = Pair::read(tls, &of("ca"), &of("client"));
         Certificates {
-            pairs: [(tls.clone(), pair.map_err(|it| it.to_string()))].into(),
+            pairs: [(tls.clone(), pair.map_err(Arc::new))].into(),
             passwords: Vec::new(),
         }
     }
@@ -309,7 +327,7 @@ mod tests {
         let pods = [("main-0".to_owned(), pod)].into();
         let mut clients = Clients::default();
         let mut made_with = |certificates: &Certificates| {
-            let reached = clients.of(&spec, &pods, certificates);
+            let reached = clients.for_pods(&spec, &pods, certificates);
             assert_eq!((reached.members.len(), reached.others.len()), (1, 0));
             clients.known.values().next().unwrap().fingerprint
         };

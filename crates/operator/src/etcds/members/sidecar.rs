@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use jiff::SignedDuration;
 use kube::Client;
 use serde::Deserialize;
+use thiserror::Error;
 use tokio::time::Instant;
 
 use crate::sidecar_client::{self, Sidecars};
@@ -54,7 +55,7 @@ pub(crate) async fn member_files(
     target: &EtcdSidecars<'_>,
     pods: &[String],
 ) -> Vec<Answered<MemberFiles>> {
-    let read = |body: &[u8]| serde_json::from_slice(body).map_err(|it| it.to_string());
+    let read = |body: &[u8]| serde_json::from_slice(body);
     query_each(
         target,
         pods,
@@ -94,34 +95,63 @@ pub(crate) async fn refresh_leadership(target: &EtcdSidecars<'_>, pods: &[String
     .await;
 }
 
+/// Why a sidecar's response is unavailable.
+#[derive(Debug, Error)]
+enum QueryError {
+    #[error("its pod has no address")]
+    NoAddress,
+    #[error(transparent)]
+    Request(#[from] sidecar_client::NoAnswer),
+    #[error(
+        "its sidecar does not support the request; restart the members with this druid version as the sidecar"
+    )]
+    Unsupported,
+    #[error("{status}: {body}")]
+    Rejected { status: u16, body: String },
+    #[error(transparent)]
+    InvalidBody(#[from] serde_json::Error),
+}
+
 async fn query_each<T>(
     target: &EtcdSidecars<'_>,
     pods: &[String],
     request: &SidecarRequest,
     deadline: Duration,
-    read: fn(&[u8]) -> Result<T, String>,
+    read: fn(&[u8]) -> Result<T, serde_json::Error>,
 ) -> Vec<Answered<T>> {
-    let all = &sidecar_client::all(target.client, &target.at, &target.sidecar).await;
-    let answers = pods.iter().map(|pod| async move {
-        let all = all.as_ref().map_err(ToString::to_string)?;
-        let sidecar = all
+    let found = sidecar_client::all(target.client, &target.at, &target.sidecar).await;
+    let sidecars = match &found {
+        Ok(sidecars) => sidecars,
+        Err(error) => {
+            return pods
+                .iter()
+                .map(|_| Answered::Unknown(error.to_string()))
+                .collect();
+        }
+    };
+
+    let queries = pods.iter().map(|pod| async move {
+        let sidecar = sidecars
             .get(pod)
             .and_then(Option::as_ref)
-            .ok_or("its pod has no address")?;
-        let answer = sidecar.request(request.clone(), deadline).await;
-        let answer = answer.map_err(|it| it.to_string())?;
-        match answer.status.as_u16() {
-            200 => read(&answer.body),
-            404 => Err(
-                "its sidecar does not support the request; restart the members with this druid version as the sidecar"
-                    .to_owned(),
-            ),
-            status => Err(format!("{status}: {}", answer.text())),
+            .ok_or(QueryError::NoAddress)?;
+        let response = sidecar.request(request.clone(), deadline).await?;
+        match response.status.as_u16() {
+            200 => Ok(read(&response.body)?),
+            404 => Err(QueryError::Unsupported),
+            status => Err(QueryError::Rejected {
+                status,
+                body: response.text(),
+            }),
         }
     });
-    let answers = join_all(answers).await.into_iter();
-    answers
-        .map(|it| it.map_or_else(Answered::Unknown, Answered::Known))
+
+    let results = join_all(queries).await.into_iter();
+    results
+        .map(|result| match result {
+            Ok(value) => Answered::Known(value),
+            Err(error) => Answered::Unknown(error.to_string()),
+        })
         .collect()
 }
 

@@ -2,49 +2,51 @@
 
 use std::collections::BTreeMap;
 
+use druid_api::TaskSnapshot;
 use druid_etcd::observe::{Members, Survey};
 use druid_operator_core::arbiter::Grant;
 use druid_operator_core::etcds::{etcd_restarts, ready, snapshot_work, task_name};
 use druid_operator_core::ops_task::Cluster;
+use druid_operator_core::render::Identity;
 use druid_operator_core::upgrade_summary::SnapshotTask;
 use druid_sidecar_core::lease::START;
 use druid_upgrade::Needs;
 use druid_upgrade::etcd::cluster::{DeepReads, ImageCheck, Observation, Process, SnapshotWork};
 use druid_upgrade::etcd::member::MemberName;
-use druid_upgrade_engine::checks::Subject;
+use druid_upgrade_engine::checks::{Checks, Subject};
 use kube::ResourceExt as _;
 use tokio::sync::OnceCell;
 
 use super::view::EtcdView;
-use crate::etcds::error::ReconcileError;
+use crate::etcds::Context;
+use crate::etcds::apis::Apis;
+use crate::etcds::cache::ReadCache;
 use crate::etcds::members::hash_routes::HashRoutes;
 use crate::etcds::members::network::PodReads;
 use crate::relay::MemberClient;
 use crate::request::ApiError;
 
-/// Observes the members without reading their data. Each observation is used for only one decision.
+/// The snapshot that precedes an upgrade or a scale-in.
+pub(crate) struct ObservedSnapshot {
+    name: String,
+    work: SnapshotWork,
+    pub(crate) task: SnapshotTask,
+    /// The snapshot that the task has taken.
+    pub(crate) taken: Option<TaskSnapshot>,
+}
+
+/// Returns the observation without any read of the members' data.
 pub(crate) async fn observation(
-    view: &mut EtcdView<'_>,
-    snapshot: &str,
-) -> Result<Observation, ReconcileError> {
-    if !view.observed.fresh {
-        view.observe_again().await?;
-    }
-    view.observed.fresh = false;
-    if view.observed.objects.update_revision().is_none() {
-        return Err(ReconcileError::Behind);
-    }
-    let (spec, cache) = (&view.desired.spec, &mut *view.cache);
-    Box::pin(view.observed.fall_back_to_relay(view.context, spec, cache)).await?;
-    require_complete_observation(view)?;
-    view.note_revision();
-    let work = observe_snapshot(view, snapshot).await?;
+    apis: &Apis,
+    view: &EtcdView<'_>,
+    snapshot: &ObservedSnapshot,
+) -> Result<Observation, ApiError> {
     Ok(Observation {
         template: view.template.clone(),
-        processes: processes_with_refusals(view).await?,
+        processes: processes_with_refusals(apis, view).await?,
         etcd: view.observed.survey.etcd.clone(),
-        snapshot_name: snapshot.to_owned(),
-        snapshot: work,
+        snapshot_name: snapshot.name.clone(),
+        snapshot: snapshot.work.clone(),
         preparing: None,
         images: ImageCheck::NoObjection,
         deep_reads: DeepReads::Nothing,
@@ -54,6 +56,7 @@ pub(crate) async fn observation(
 /// A pod whose sidecar refuses to start etcd looks like a hung member, which might vote. It counts as not started
 /// if its spec is outdated, so that it gets the corrected spec. An updated pod keeps its start timeout.
 pub(crate) async fn processes_with_refusals(
+    apis: &Apis,
     view: &EtcdView<'_>,
 ) -> Result<BTreeMap<MemberName, Process>, ApiError> {
     let (mut all, leases) = (view.processes(), OnceCell::new());
@@ -71,7 +74,7 @@ pub(crate) async fn processes_with_refusals(
             && member_template.template != view.template.template
             && is_silent(name)
         {
-            let leases = leases.get_or_try_init(|| view.leases()).await?;
+            let leases = leases.get_or_try_init(|| apis.leases(view.key)).await?;
             let lease = leases.iter().find(|it| it.name_any() == name.0);
             if let Some(why) = lease.and_then(|it| it.annotations().get(START)) {
                 *process = Process::NotStarted {
@@ -85,65 +88,61 @@ pub(crate) async fn processes_with_refusals(
     Ok(all)
 }
 
-/// The engine and a scale-in share one comparison, so they never hash at the same time.
+/// Reads the members' data. That loads the members, so it requires a grant.
 pub(crate) async fn deep_reads(
-    view: &mut EtcdView<'_>,
+    context: &Context,
+    view: &EtcdView<'_>,
+    checks: &mut Checks,
     needs: &Needs,
     members: &Members<MemberClient>,
     survey: &Survey,
     _: &Grant,
 ) -> DeepReads {
-    let sidecar = Cluster::of(&view.desired.etcd).sidecar;
+    let sidecar = Cluster::of(view.etcd).sidecar;
     let reads = PodReads {
-        network: &*view.context.network,
+        network: &*context.network,
         members,
         survey,
-        routes: HashRoutes::new(&view.apis.client, sidecar, &view.desired.spec),
+        routes: HashRoutes::new(&context.apis.client, sidecar, &view.desired.spec),
     };
     let restarts = view.pods().filter_map(etcd_restarts);
     let subject = Subject::new(view.attempt(), restarts.sum(), &view.processes());
-    view.cache.checks.read(needs, subject, &reads).await
+    checks.read(needs, subject, &reads).await
 }
 
-/// A lost call makes a healthy member look silent, and the engine would restart or revert that member. The next
-/// observation tries the direct route again.
-pub(crate) fn require_complete_observation(view: &mut EtcdView<'_>) -> Result<(), ReconcileError> {
-    let relay = view.cache.clients.relay.as_ref();
-    let Some(why) = relay.and_then(|it| it.failure()).map(str::to_owned) else {
-        return Ok(());
-    };
-    view.cache.clients.relay = None;
-    let (namespace, name) = (&view.key.namespace, &view.key.name);
-    tracing::warn!(
-        namespace,
-        name,
-        why,
-        "relayed call failed; discarding the observation"
-    );
-    Err(ReconcileError::Unobserved(why))
-}
-
-async fn observe_snapshot(
-    view: &mut EtcdView<'_>,
+/// Reads the task of the named snapshot, and the progress of its verification.
+pub(crate) async fn observe_snapshot(
+    apis: &Apis,
+    etcd: &Identity,
+    cache: &mut ReadCache,
     name: &str,
-) -> Result<SnapshotWork, ReconcileError> {
-    let task = task_name(&view.spec().identity.name, name);
-    let (work, snapshot) = match &view.cache.taken {
-        Some((of, snapshot)) if of == name => (SnapshotWork::Taken, Some(snapshot.clone())),
+) -> Result<ObservedSnapshot, ApiError> {
+    let task = task_name(&etcd.name, name);
+    let (mut work, taken) = match &cache.taken {
+        Some((cached, snapshot)) if cached == name => (SnapshotWork::Taken, Some(snapshot.clone())),
         Some(_) | None => {
-            let found = view.apis.task(&view.key.namespace, &task).await?;
-            snapshot_work(found.as_ref(), &view.spec().identity.uid)
+            let found = apis.task(&etcd.namespace, &task).await?;
+            snapshot_work(found.as_ref(), &etcd.uid)
         }
     };
-    let taken = snapshot.clone().filter(|_| work == SnapshotWork::Taken);
-    view.cache.taken = taken.map(|it| (name.to_owned(), it));
-    view.observed.snapshot_task = Some(SnapshotTask {
-        name: task,
-        object: snapshot.as_ref().map(|it| it.name.clone()),
-    });
-    view.observed.snapshot = snapshot;
-    Ok(match (&work, &view.cache.verified) {
-        (SnapshotWork::Taken, Some((of, receiver))) if of == name => receiver.borrow().clone(),
-        _ => work,
+
+    cache.taken = None;
+    if work == SnapshotWork::Taken {
+        cache.taken = taken.clone().map(|snapshot| (name.to_owned(), snapshot));
+        if let Some((verified, progress)) = &cache.verified
+            && verified == name
+        {
+            work = progress.borrow().clone();
+        }
+    }
+
+    Ok(ObservedSnapshot {
+        name: name.to_owned(),
+        work,
+        task: SnapshotTask {
+            name: task,
+            object: taken.as_ref().map(|snapshot| snapshot.name.clone()),
+        },
+        taken,
     })
 }

@@ -199,7 +199,7 @@ impl ClusterObjects {
             }
         }
         let others = reached.others.iter();
-        let silent = others.map(|(name, why)| (name.clone(), Answer::Silent(why.clone())));
+        let silent = others.map(|(name, why)| (name.clone(), Answer::Silent(why.to_string())));
         survey.etcd.members.extend(silent);
         survey
     }
@@ -217,7 +217,7 @@ impl ClusterObjects {
         let (namespace, name) = (&spec.identity.namespace, &spec.identity.name);
         let relay = Relay::open(client, namespace, name, network.timer()).await?;
         clients.relay = Some(Box::new(relay));
-        let reached = clients.of(spec, &self.pods, certificates);
+        let reached = clients.for_pods(spec, &self.pods, certificates);
         let mut survey = self.survey(network, spec, &reached).await;
         if let Some(why) = clients.relay.as_ref().and_then(|it| it.failure()) {
             for answer in survey.etcd.members.values_mut() {

@@ -47,7 +47,7 @@ pub(crate) async fn pod_blockers(
     if let Some(set) = &objects.set
         && now().duration_since(denials.since) >= LIST_INTERVAL
     {
-        let events = Box::pin(events_about(&apis.client, &set.metadata)).await;
+        let events = events_about(&apis.client, &set.metadata).await;
         denials.since = now();
         denials.by_pod = missing
             .iter()

@@ -10,14 +10,12 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt as _;
 
-use super::scale_out::scaling_reason;
 use crate::etcds::observe::objects::is_leaving;
 use crate::etcds::observe::view::EtcdView;
-use crate::request::ApiError;
 
 /// Returns why no member may be evicted now.
 pub(crate) fn eviction_blocker(view: &EtcdView<'_>, leases: &[Lease]) -> Option<EvictionBlocker> {
-    let holder = view.state.current.grants.holder();
+    let holder = view.state.grants.holder();
     if let Some(activity) = holder.and_then(EvictionBlocker::for_activity) {
         return Some(activity);
     }
@@ -41,25 +39,19 @@ fn would_eviction_break_hold(view: &EtcdView<'_>) -> bool {
     (settings.hold_last || settings.paused) && pods.any(|pod| pod.version < view.template.version)
 }
 
-/// Returns the `minAvailable` for the applied `spec` while nothing blocks evictions.
-pub(crate) async fn desired_min_available(
+/// Returns the `minAvailable` for the applied `spec` while nothing blocks evictions. Without `leases_while_scaling`,
+/// all members count as voters.
+pub(crate) fn usual_min_available(
     view: &EtcdView<'_>,
     spec: &Spec,
-) -> Result<i32, ApiError> {
-    let voters = if scaling_reason(&view.desired.etcd).is_some() {
-        let leases = view.leases().await?;
-        let listed: Vec<_> = view
-            .observed
-            .survey
-            .listed
-            .iter()
-            .map(|it| it.name.0.as_str())
-            .collect();
-        possible_voters(spec, &view.observed.objects.pods, &leases, &listed)
-    } else {
-        spec.replicas
-    };
-    Ok(min_available(view.role(), spec.replicas, voters).into())
+    leases_while_scaling: Option<&[Lease]>,
+) -> i32 {
+    let voters = leases_while_scaling.map_or(spec.replicas, |leases| {
+        let listed = view.observed.survey.listed.iter();
+        let names: Vec<_> = listed.map(|member| member.name.0.as_str()).collect();
+        possible_voters(spec, &view.observed.objects.pods, leases, &names)
+    });
+    min_available(view.role(), spec.replicas, voters).into()
 }
 
 pub(crate) fn with_min_available(mut objects: Objects, pods: i32) -> Objects {

@@ -1,6 +1,9 @@
-//! The results of a reconcile's steps, from which the status is derived.
+//! The result of each step of a reconcile. The status is derived from these results.
 
-use druid_operator_core::arbiter::Grant;
+use std::fmt::Display;
+use std::sync::LazyLock;
+
+use druid_operator_core::arbiter::{Activity, Claim, Grant};
 use druid_operator_core::etcds::DeferredScaleOut;
 use druid_operator_core::etcds::pruning::Pruning;
 use druid_operator_core::etcds::sharing::Sharing;
@@ -17,43 +20,87 @@ use druid_upgrade::Step;
 use super::verdicts::Verdicts;
 use crate::object_key::ObjectKey;
 
-/// The results and blockers of the steps so far.
+/// The results so far. A step can read all of them, and writes only its own. The result of a step that has not run is
+/// empty.
+#[derive(Clone, Copy)]
+pub(crate) struct Progress<'a> {
+    /// The conflict that ended the previous reconciles, until this one gets past it.
+    pub(crate) conflict: Option<&'a Failure>,
+    pub(crate) planning: &'a PlanningResult,
+    pub(crate) scale_in: &'a ScaleInResult,
+    pub(crate) secrets: &'a SecretsResult,
+    pub(crate) sync: &'a SyncResult,
+    pub(crate) update: &'a UpdateResult,
+    /// The Etcd's role in a move, once it has been assessed.
+    pub(crate) sharing: Option<&'a Sharing>,
+    pub(crate) maintenance: &'a MaintenanceResult,
+}
+
+pub(crate) struct PlanningResult {
+    pub(crate) replicas: ReplicaChange,
+    pub(crate) pruning: Pruning,
+    pub(crate) handshakes: Handshakes,
+    pub(crate) failures: Vec<Failure>,
+}
+
+/// Whether a hibernation or a scale-out can proceed.
 #[derive(Default)]
-pub(crate) struct Progress {
-    /// Set while a scale-in is in progress or blocked.
-    pub(crate) scale_in: Option<ScaleIn>,
-    /// Whether the scale-in has only the objects of removed members left to delete.
-    pub(crate) has_removed_members: bool,
+pub(crate) struct ReplicaChange {
     pub(crate) verdicts: Verdicts,
     /// The grant to store before the StatefulSet's replica count changes.
-    pub(crate) replica_grant: Option<Grant>,
+    pub(crate) grant: Option<Grant>,
     /// Set while new members wait for an update of the existing ones.
     pub(crate) deferred_scale_out: Option<DeferredScaleOut>,
-    /// Whether all objects match the current generation of the Etcd.
-    pub(crate) is_spec_applied: bool,
+    pub(crate) waiting_for: Option<WaitingFor>,
+}
+
+#[derive(Default)]
+pub(crate) struct ScaleInResult {
+    pub(crate) verdicts: Verdicts,
+    /// Set while a scale-in is in progress or blocked.
+    pub(crate) status: Option<ScaleIn>,
+    /// Whether the scale-in has only the objects of removed members left to delete.
+    pub(crate) has_removed_members: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct SecretsResult {
     /// The certificate expiry times, once the Secrets have been read.
     pub(crate) expiries: Option<Expiries>,
-    pub(crate) handshakes: Handshakes,
     /// Why a Secret of `spec.auth` cannot be used.
     pub(crate) unusable_auth_secret: Option<String>,
-    pub(crate) pruning: Pruning,
-    /// Errors that block all changes to pods.
     pub(crate) failures: Vec<Failure>,
-    /// Parts of the spec that cannot be applied. They do not block the rest of the reconcile.
     pub(crate) spec_errors: Vec<SpecError>,
+}
+
+#[derive(Default)]
+pub(crate) struct SyncResult {
+    /// Whether all objects match the current generation of the Etcd.
+    pub(crate) is_spec_applied: bool,
+    /// Whether only the StatefulSet and its prerequisites were created. The next reconcile applies the rest.
+    pub(crate) is_partial: bool,
     /// Set while the objects wait for the check of a replacement image or of existing PVCs.
     pub(crate) pending_check: Option<String>,
-    /// The conflict that ended the previous reconciles, until this one gets past it.
-    pub(crate) conflict: Option<Failure>,
+    pub(crate) waiting_for: Option<WaitingFor>,
+    pub(crate) failures: Vec<Failure>,
+    pub(crate) spec_errors: Vec<SpecError>,
+}
+
+#[derive(Default)]
+pub(crate) struct UpdateResult {
+    pub(crate) verdicts: Verdicts,
     /// The engine's last step.
     pub(crate) step: Option<Step>,
-    /// The summary of the rolling update for the status.
-    pub(crate) shown: Option<UpgradeSummary>,
+    pub(crate) summary: Option<UpgradeSummary>,
     pub(crate) waiting_for: Option<WaitingFor>,
-    /// The Etcd's role in a move, once it has been assessed.
-    pub(crate) sharing: Option<Sharing>,
-    pub(crate) maintenance: Assessment,
-    pub(crate) verification: Report,
+    pub(crate) failures: Vec<Failure>,
+}
+
+#[derive(Default)]
+pub(crate) struct MaintenanceResult {
+    pub(crate) assessment: Assessment,
+    pub(crate) restore_tests: Report,
+    pub(crate) spec_errors: Vec<SpecError>,
 }
 
 /// An external event that the Etcd is waiting for, with the message for its status.
@@ -65,15 +112,117 @@ pub(crate) enum WaitingFor {
     Others(String),
 }
 
-impl Progress {
-    /// Records failures that block changes to the Etcd's pods.
-    pub(crate) fn refuse(&mut self, etcd: &ObjectKey, causes: impl IntoIterator<Item = String>) {
-        let message = format!("StatefulSet {}/{}", etcd.namespace, etcd.name);
-        self.failures
-            .extend(causes.into_iter().map(|cause| Failure {
-                code: Code::Sync(Component::StatefulSet),
-                message: message.clone(),
-                cause,
-            }));
+#[derive(Default)]
+struct EmptyResults {
+    scale_in: ScaleInResult,
+    secrets: SecretsResult,
+    sync: SyncResult,
+    update: UpdateResult,
+    maintenance: MaintenanceResult,
+}
+
+static EMPTY: LazyLock<EmptyResults> = LazyLock::new(EmptyResults::default);
+
+impl<'a> Progress<'a> {
+    pub(crate) fn new(planning: &'a PlanningResult, conflict: Option<&'a Failure>) -> Self {
+        Self {
+            conflict,
+            planning,
+            scale_in: &EMPTY.scale_in,
+            secrets: &EMPTY.secrets,
+            sync: &EMPTY.sync,
+            update: &EMPTY.update,
+            sharing: None,
+            maintenance: &EMPTY.maintenance,
+        }
+    }
+
+    pub(crate) fn with_scale_in(self, scale_in: &'a ScaleInResult) -> Self {
+        Self { scale_in, ..self }
+    }
+
+    pub(crate) fn with_sync(self, sync: &'a SyncResult) -> Self {
+        Self { sync, ..self }
+    }
+
+    pub(crate) fn with_update(self, update: &'a UpdateResult) -> Self {
+        Self { update, ..self }
+    }
+
+    /// Returns the errors that block all changes to pods.
+    pub(crate) fn failures(self) -> impl Iterator<Item = &'a Failure> {
+        [
+            &self.planning.failures,
+            &self.secrets.failures,
+            &self.sync.failures,
+            &self.update.failures,
+        ]
+        .into_iter()
+        .flatten()
+    }
+
+    pub(crate) fn is_blocked(self) -> bool {
+        self.failures().next().is_some()
+    }
+
+    /// Returns the parts of the spec that cannot be applied. They do not block the rest of the reconcile.
+    pub(crate) fn spec_errors(self) -> impl Iterator<Item = &'a SpecError> {
+        [
+            &self.secrets.spec_errors,
+            &self.sync.spec_errors,
+            &self.maintenance.spec_errors,
+        ]
+        .into_iter()
+        .flatten()
+    }
+
+    /// Returns the reason of the latest step that waits.
+    pub(crate) fn waiting_for(self) -> Option<&'a WaitingFor> {
+        [
+            &self.update.waiting_for,
+            &self.sync.waiting_for,
+            &self.planning.replicas.waiting_for,
+        ]
+        .into_iter()
+        .find_map(Option::as_ref)
+    }
+
+    pub(crate) fn deferred_scale_out(self) -> Option<DeferredScaleOut> {
+        self.planning.replicas.deferred_scale_out
+    }
+
+    pub(crate) fn grant(self, activity: Activity) -> Option<&'a Grant> {
+        self.verdicts()
+            .find_map(|verdicts| verdicts.grant(activity))
+    }
+
+    pub(crate) fn is_denied(self, activity: Activity) -> bool {
+        self.verdicts()
+            .any(|verdicts| verdicts.denied.contains(&activity))
+    }
+
+    /// Returns the first denied request that interrupts its blocker.
+    pub(crate) fn interrupting(self) -> Option<&'a Claim> {
+        self.verdicts()
+            .find_map(|verdicts| verdicts.interrupting.as_ref())
+    }
+
+    /// No two steps request a grant for the same activity.
+    fn verdicts(self) -> impl Iterator<Item = &'a Verdicts> {
+        [
+            &self.planning.replicas.verdicts,
+            &self.scale_in.verdicts,
+            &self.update.verdicts,
+        ]
+        .into_iter()
+    }
+}
+
+/// Returns a failure that blocks changes to the Etcd's pods.
+pub(crate) fn refusal(etcd: &ObjectKey, cause: impl Display) -> Failure {
+    Failure {
+        code: Code::Sync(Component::StatefulSet),
+        message: format!("StatefulSet {}/{}", etcd.namespace, etcd.name),
+        cause: cause.to_string(),
     }
 }

@@ -9,14 +9,14 @@ use druid_upgrade::etcd::version::Version;
 use crate::etcds::observe::view::EtcdView;
 
 pub(crate) fn render_inputs<'a>(view: &'a EtcdView<'_>, version: Version) -> RenderInputs<'a> {
-    let releases = &view.context.releases;
+    let releases = &view.settings.releases;
     let release = releases.release_for(version);
     RenderInputs {
         release,
         images: &releases.of(release).1,
         live_images: &releases.of(release).1,
-        settings: &view.context.render,
-        host_paths: &view.host_paths,
+        settings: &view.settings.render,
+        host_paths: &view.desired.host_paths,
     }
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn rendered(view: &EtcdView<'_>, version: Version) -> Result<Objects,
 pub(crate) fn render_fingerprint(view: &EtcdView<'_>, version: Version, budget: i32) -> u64 {
     let mut hasher = DefaultHasher::new();
     let set = view.observed.objects.set.iter().map(|it| &it.metadata);
-    for it in set.chain([&view.desired.etcd.metadata]) {
+    for it in set.chain([&view.etcd.metadata]) {
         (&it.uid, it.generation, &it.labels, &it.annotations).hash(&mut hasher);
         it.owner_references.as_ref().map(Vec::len).hash(&mut hasher);
     }
@@ -52,8 +52,8 @@ pub(crate) fn render_fingerprint(view: &EtcdView<'_>, version: Version, budget: 
     )
         .hash(&mut hasher);
     let image = view.catalog().image(version).ok();
-    (version, image, &view.host_paths.by_secret).hash(&mut hasher);
+    (version, image, &view.desired.host_paths.by_secret).hash(&mut hasher);
     (budget, view.role()).hash(&mut hasher);
-    view.state.current.tls.annotations().hash(&mut hasher);
+    view.state.tls.annotations().hash(&mut hasher);
     hasher.finish()
 }

@@ -25,10 +25,7 @@ pub(crate) fn verification_schedule(
 }
 
 pub(crate) fn schedule_text<'a>(view: &'a EtcdView<'_>) -> Option<&'a str> {
-    schedule_of(
-        &view.desired.etcd,
-        view.context.verification_schedule.as_deref(),
-    )
+    schedule_of(view.etcd, view.settings.verification_schedule.as_deref())
 }
 
 pub(crate) fn has_running_members(view: &EtcdView<'_>) -> bool {
@@ -40,7 +37,7 @@ pub(crate) fn timetable_of<'a>(view: &EtcdView<'_>, schedule: &'a CronSchedule) 
 }
 
 pub(crate) fn verification_series(view: &EtcdView<'_>) -> Option<RestoreTestSeries> {
-    let history = view.state.current.verification.as_ref()?;
+    let history = view.state.verification.as_ref()?;
     let schedule = verification_schedule(view).ok().flatten();
     Some(RestoreTestSeries::new(
         history,

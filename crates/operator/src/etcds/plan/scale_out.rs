@@ -1,18 +1,15 @@
-//! Gathers the inputs of the decisions that keep the pods of new members out of the StatefulSet.
+//! Decides whether the pods of new members stay out of the StatefulSet.
 
 use druid_api as api;
 use druid_api::conditions::{Kind, find};
-use druid_common::clock::now;
 use druid_operator_core::etcds::{
-    DeferredScaleOut, EffectiveSpec, Placement, RevisionHistory, ScaleOutInputs, defer_scale_out,
+    DeferredScaleOut, EffectiveSpec, RevisionHistory, ScaleOutInputs, defer_scale_out,
 };
-use druid_operator_core::ops_task::replaced_member;
 use druid_upgrade::etcd::member_template::TemplateHash;
+use k8s_openapi::api::coordination::v1::Lease;
 
-use crate::etcds::apis::Apis;
 use crate::etcds::observe::objects::{ClusterObjects, revision};
-use crate::object_key::ObjectKey;
-use crate::request::ApiError;
+use crate::etcds::observe::view::stored_record;
 
 /// Returns the reason of `ScaleOperationComplete` while that condition is false.
 pub(crate) fn scaling_reason(etcd: &api::Etcd) -> Option<&str> {
@@ -33,41 +30,30 @@ pub(crate) fn adds_members(desired: &EffectiveSpec, objects: &ClusterObjects) ->
     exists && desired.applies && adds && spec.source.is_empty()
 }
 
-/// Decides whether the new members must wait until the existing members are updated and have nodes.
-pub(crate) async fn deferred(
-    apis: &Apis,
-    key: &ObjectKey,
+/// Decides whether the new members must wait until the existing members are updated to `template`.
+pub(crate) fn deferred_for_update(
     desired: &EffectiveSpec,
     objects: &ClusterObjects,
     revisions: &RevisionHistory,
     template: &TemplateHash,
-) -> Result<Option<DeferredScaleOut>, ApiError> {
-    let (spec, running) = (&desired.spec, objects.replicas());
-    let pods = (0..running).map(|ordinal| {
+    leases: &[Lease],
+) -> Option<DeferredScaleOut> {
+    let spec = &desired.spec;
+    let pods = (0..objects.replicas()).map(|ordinal| {
         let pod = objects.pods.get(&spec.pod(ordinal))?;
         Some(&revisions.0.get(revision(pod)?)?.template)
     });
     let status = desired.etcd.status.as_ref();
-    let record = status.and_then(|it| it.upgrade.as_ref()?.record.as_ref());
-    let applied = status.and_then(|it| it.observed_spec.as_ref()?["replicas"].as_u64());
-    let leases = &apis.leases(key).await?;
-    let deferred = defer_scale_out(&ScaleOutInputs {
+    let applied_replicas =
+        status.and_then(|status| status.observed_spec.as_ref()?["replicas"].as_u64());
+
+    defer_scale_out(&ScaleOutInputs {
         spec,
         template,
-        running,
+        running: objects.replicas(),
         pods: pods.collect(),
-        is_replacing: record.is_some_and(|it| it.current.is_some()),
-        has_started: applied >= Some(spec.replicas.into()),
+        is_replacing: stored_record(&desired.etcd).is_some_and(|record| record.current.is_some()),
+        has_started: applied_replicas >= Some(spec.replicas.into()),
         leases,
-    });
-    if deferred.is_some() {
-        return Ok(deferred);
-    }
-    let tasks = apis.tasks(&key.namespace).await?;
-    let placement = Placement {
-        spec,
-        pods: &objects.pods,
-        leases,
-    };
-    Ok(placement.withhold_new_pods(running, replaced_member(&key.name, &tasks), now()))
+    })
 }

@@ -2,29 +2,8 @@
 
 use druid_common::clock::now;
 use druid_operator_core::arbiter::{Activity, Arbiter, Claim, Grant, Grants};
-use druid_operator_core::ops_task::claims;
 
-use crate::etcds::apis::Apis;
-use crate::object_key::ObjectKey;
-use crate::request::ApiError;
-
-/// Releases the grant of a task that has ended. Makes no request unless a task holds the grant.
-pub(crate) async fn release_ended_task(
-    apis: &Apis,
-    key: &ObjectKey,
-    grants: &mut Grants,
-) -> Result<(), ApiError> {
-    if grants.holder().is_some_and(|it| it.task.is_some()) {
-        grants.release_if_ended(&task_claims(apis, key).await?, now());
-    }
-    Ok(())
-}
-
-pub(crate) async fn task_claims(apis: &Apis, key: &ObjectKey) -> Result<Vec<Claim>, ApiError> {
-    Ok(claims(&key.name, &apis.tasks(&key.namespace).await?))
-}
-
-/// The arbiter's decisions during one reconcile.
+/// The arbiter's decisions during one step of a reconcile.
 #[derive(Default)]
 pub(crate) struct Verdicts {
     granted: Vec<Grant>,

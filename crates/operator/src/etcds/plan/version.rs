@@ -1,168 +1,232 @@
 //! Determines the current and the target etcd version.
 
+use druid_api::Etcd;
+use druid_operator_core::etcds::state::State;
 use druid_operator_core::etcds::{
-    Approval, TargetInputs, VersionTarget, is_reconcile_requested, ready, registered_members,
+    Approval, Catalog, RevisionHistory, TargetInputs, VersionTarget, is_reconcile_requested, ready,
     stranded,
 };
-use druid_operator_core::render::SpecError;
+use druid_operator_core::render::{Spec, SpecError};
 use druid_operator_core::rollout::{Permit, Turn};
 use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_upgrade::etcd::version::{Direction, Version};
 use druid_upgrade::problem::Diagnostic as _;
 use druid_upgrade::{Phase, Record};
 
-use super::progress::Progress;
-use crate::etcds::error::ReconcileError;
-use crate::etcds::observe::view::EtcdView;
-use crate::request::ApiError;
+use crate::etcds::ControllerSettings;
+use crate::etcds::desired::VersionEvidence;
+use crate::etcds::observe::cluster::ObservedCluster;
+use crate::etcds::observe::view::{EtcdView, catalog, stored_record};
 
-fn approval(view: &EtcdView<'_>) -> Approval {
-    let (config, rollout) = (&view.context.config, &view.context.rollout);
-    let etcd = &view.desired.etcd;
-    if is_reconcile_requested(etcd) || rollout.as_ref().is_some_and(|it| it.governs(etcd)) {
-        Approval::Granted
-    } else if !config.auto_reconcile {
-        Approval::Manual
-    } else if rollout.is_some() {
-        Approval::OutsideRollout
-    } else {
-        Approval::Automatic
+/// The part of an [`EtcdView`] that determines the version. A view has the member template, which is derived from this.
+#[derive(Clone, Copy)]
+pub(crate) struct VersionInputs<'a> {
+    pub(crate) settings: &'a ControllerSettings,
+    pub(crate) etcd: &'a Etcd,
+    pub(crate) spec: &'a Spec,
+    pub(crate) observed: &'a ObservedCluster,
+    pub(crate) state: &'a State,
+    pub(crate) revisions: &'a RevisionHistory,
+    pub(crate) unwritten_record: Option<&'a Record>,
+    pub(crate) evidence: VersionEvidence,
+}
+
+/// Whether pods may be rendered on the template's version.
+pub(crate) enum VersionCheck {
+    Passed,
+    /// The requested version is unavailable, so the members keep their version.
+    RequestIgnored(SpecError),
+    /// The version would be a guess. The text has the remedy.
+    Refused(String),
+}
+
+impl<'a> VersionInputs<'a> {
+    pub(crate) fn from_view(view: &EtcdView<'a>) -> Self {
+        Self {
+            settings: view.settings,
+            etcd: view.etcd,
+            spec: &view.desired.spec,
+            observed: view.observed,
+            state: view.state,
+            revisions: view.revisions,
+            unwritten_record: view.unwritten_record,
+            evidence: view.desired.evidence,
+        }
     }
-}
 
-fn version_target(view: &EtcdView<'_>) -> VersionTarget {
-    target_from(view, known_version(view))
-}
+    /// Returns the template of the update revision, as far as it is known before the spec is applied.
+    pub(crate) fn current_template(&self) -> Result<MemberTemplate, serde_json::Error> {
+        let update_revision = self.observed.objects.update_revision();
+        let status = self.etcd.status.as_ref();
+        let is_reconciled =
+            status.and_then(|status| status.observed_generation) == self.etcd.metadata.generation;
 
-fn target_from(view: &EtcdView<'_>, template: Option<Version>) -> VersionTarget {
-    let record = view.current_record().ok();
-    view.catalog().target(&TargetInputs {
-        settings: view.spec().upgrade,
-        minor: view.context.config.etcd_version,
-        gates: view.context.gates,
-        approval: approval(view),
-        last_approved: view.state.current.approved_version,
-        taken_over: view.state.current.taken_over_version,
-        template,
-        record: record.as_ref(),
-    })
-}
+        let template = match update_revision.and_then(|revision| self.revisions.0.get(revision)) {
+            Some(recorded) => recorded.template.clone(),
+            // After a takeover, the StatefulSet matches the spec only if this generation was reconciled.
+            None if is_reconciled => self
+                .revisions
+                .template_hash(&self.state.tls.template_spec(self.etcd))?,
+            None => TemplateHash("unknown".to_owned()),
+        };
+        Ok(MemberTemplate {
+            version: self.template_version(),
+            template,
+        })
+    }
 
-/// Returns the final target, which can be several upgrades away.
-pub(crate) fn target_version(view: &EtcdView<'_>) -> Version {
-    version_target(view).approved
-}
+    /// Refuses to create pods of a guessed version.
+    pub(crate) fn check(&self) -> VersionCheck {
+        let is_known = self.known_version().is_some();
+        let requested = match self.target().requested {
+            Ok(_) if is_known => return VersionCheck::Passed,
+            Ok(requested) => requested,
+            Err(problem) if is_known => return VersionCheck::RequestIgnored(problem),
+            Err(problem) => return VersionCheck::Refused(problem.with_remedy()),
+        };
 
-/// Returns the version in the operator's configuration, if that version waits for the reconcile annotation.
-pub(crate) fn unapproved_version(view: &EtcdView<'_>) -> Option<Version> {
-    let target = version_target(view);
-    (target.configured != target.approved).then_some(target.configured)
-}
+        let Some(set) = &self.observed.objects.set else {
+            return match self.predecessor_version() {
+                Ok(_) => VersionCheck::Passed,
+                Err(problem) => VersionCheck::Refused(problem.with_remedy()),
+            };
+        };
 
-/// Reads the etcd version from etcd-druid's objects, if nothing else shows it.
-pub(crate) async fn read_inherited_version(
-    view: &EtcdView<'_>,
-) -> Result<Option<Version>, ReconcileError> {
-    let is_unknown = view.revisions.is_empty() && known_version(view).is_none();
-    let set = view.stateful_set();
-    let Some(set) = set.filter(|_| is_unknown && view.catalog().custom.is_none()) else {
-        return Ok(None);
-    };
-    let name = view.spec().identity.config_map();
-    let config = view.apis.config_map(&view.key.namespace, &name).await?;
-    Ok(config.and_then(|it| view.context.releases.rendered_by_etcd_druid(set, &it)))
+        let releases = &self.settings.releases;
+        let is_decided = self.catalog().custom.is_some()
+            || self.evidence.is_bootstrapping_again
+            || requested.is_some_and(|version| version <= releases.next.0);
+        if is_decided {
+            VersionCheck::Passed
+        } else {
+            VersionCheck::Refused(releases.unknown(set).to_string())
+        }
+    }
+
+    /// Returns whether only etcd-druid's objects can show the version.
+    pub(crate) fn needs_inherited_version(&self) -> bool {
+        self.revisions.is_empty()
+            && self.known_version().is_none()
+            && self.catalog().custom.is_none()
+    }
+
+    /// Returns whether the Etcd starts over with the requested version, provided that no member ever ran. The engine
+    /// cannot change the version of such an Etcd, because its preflight needs running members.
+    pub(crate) fn may_bootstrap_again(&self) -> bool {
+        let pods = &self.observed.objects.pods;
+        if pods.values().any(ready) {
+            return false;
+        }
+
+        let has_mistyped_tag = pods.values().any(stranded)
+            && stored_record(self.etcd).is_none()
+            && self.catalog().offered(self.template_version()).is_none();
+        // The source store may need another etcd version than the one that was first specified.
+        let is_restoring = self.spec.bootstrap.is_some();
+        has_mistyped_tag || is_restoring
+    }
+
+    pub(crate) fn running_versions(&self) -> Vec<Version> {
+        let answers = self.observed.survey.etcd.answers();
+        let mut versions: Vec<_> = answers.map(|(_, status)| status.version).collect();
+        if versions.is_empty() {
+            versions.extend(self.evidence.inherited_version);
+        }
+        versions
+    }
+
+    fn template_version(&self) -> Version {
+        let Some(known) = self.known_version() else {
+            return self.target().approved;
+        };
+        if self.spec.addresses.is_empty() {
+            return known;
+        }
+
+        // The engine cannot restart externally managed members, so their template follows the feature gate at once.
+        let target = self.target().approved;
+        let is_gated = known.max(target).minor <= self.settings.releases.next.0.minor;
+        if is_gated || self.catalog().custom.is_some() {
+            target
+        } else {
+            known
+        }
+    }
+
+    /// Returns the version in the pod template, or else that of existing data. `None` if there is no evidence of either.
+    fn known_version(&self) -> Option<Version> {
+        let in_template = if self.evidence.is_bootstrapping_again {
+            None
+        } else {
+            let set = self.observed.objects.set.as_ref();
+            self.catalog()
+                .template_version(set, self.revisions, &self.running_versions())
+        };
+        in_template.or_else(|| self.predecessor_version().ok()?)
+    }
+
+    fn predecessor_version(&self) -> Result<Option<Version>, SpecError> {
+        let Some(predecessor) = &self.state.predecessor else {
+            return Ok(None);
+        };
+        let requested = self.target_from(None).requested.unwrap_or_default();
+        predecessor.version(self.spec, self.catalog(), requested)
+    }
+
+    fn target(&self) -> VersionTarget {
+        self.target_from(self.known_version())
+    }
+
+    fn target_from(&self, template: Option<Version>) -> VersionTarget {
+        // The target does not depend on the record's template hashes, which older records lack.
+        let stored =
+            stored_record(self.etcd).and_then(|record| record.read(&TemplateHash::default()).ok());
+        self.catalog().target(&TargetInputs {
+            settings: self.spec.upgrade,
+            minor: self.settings.config.etcd_version,
+            gates: self.settings.gates,
+            approval: self.approval(),
+            last_approved: self.state.approved_version,
+            taken_over: self.state.taken_over_version,
+            template,
+            record: self.unwritten_record.or(stored.as_ref()),
+        })
+    }
+
+    fn approval(&self) -> Approval {
+        let rollout = self.settings.rollout.as_ref();
+        if is_reconcile_requested(self.etcd)
+            || rollout.is_some_and(|rollout| rollout.governs(self.etcd))
+        {
+            Approval::Granted
+        } else if !self.settings.config.auto_reconcile {
+            Approval::Manual
+        } else if rollout.is_some() {
+            Approval::OutsideRollout
+        } else {
+            Approval::Automatic
+        }
+    }
+
+    fn catalog(&self) -> Catalog<'a> {
+        catalog(self.settings, self.spec, self.state)
+    }
 }
 
 /// Returns the version in the pod template. Only the engine changes it once members have started.
 pub(crate) fn template_version(view: &EtcdView<'_>) -> Version {
-    let Some(known) = known_version(view) else {
-        return target_version(view);
-    };
-    if view.spec().addresses.is_empty() {
-        return known;
-    }
-    // The engine cannot restart externally managed members, so their template follows the feature gate at once.
-    let target = target_version(view);
-    let is_gated = known.max(target).minor <= view.context.releases.next.0.minor;
-    if is_gated || view.catalog().custom.is_some() {
-        target
-    } else {
-        known
-    }
+    VersionInputs::from_view(view).template_version()
 }
 
-/// Returns the version in the pod template, or else that of existing data. `None` if there is no evidence of either.
-fn known_version(view: &EtcdView<'_>) -> Option<Version> {
-    let (set, running) = (view.stateful_set(), running_versions(view));
-    view.catalog()
-        .template_version(set, &view.revisions, &running)
-        .filter(|_| !view.is_bootstrapping_again)
-        .or_else(|| predecessor_version(view).ok()?)
+/// Returns the final target, which can be several upgrades away.
+pub(crate) fn target_version(view: &EtcdView<'_>) -> Version {
+    VersionInputs::from_view(view).target().approved
 }
 
-fn predecessor_version(view: &EtcdView<'_>) -> Result<Option<Version>, SpecError> {
-    match &view.state.current.predecessor {
-        Some(it) => it.version(
-            view.spec(),
-            view.catalog(),
-            target_from(view, None).requested.unwrap_or_default(),
-        ),
-        None => Ok(None),
-    }
-}
-
-/// Refuses to create pods of a guessed version.
-pub(crate) fn check_version(view: &EtcdView<'_>, progress: &mut Progress) {
-    let releases = &view.context.releases;
-    let is_guess = |requested: Option<Version>| {
-        let is_decided = view.catalog().custom.is_some() || view.is_bootstrapping_again;
-        !is_decided && requested.is_none_or(|it| it > releases.next.0)
-    };
-    let set = &view.observed.objects.set;
-    let why = match (known_version(view), version_target(view).requested, set) {
-        (Some(_), Err(problem), _) => return progress.spec_errors.push(problem),
-        (None, Err(problem), _) => problem.with_remedy(),
-        (None, Ok(requested), Some(set)) if is_guess(requested) => {
-            releases.unknown(set).to_string()
-        }
-        (None, Ok(_), None) => match predecessor_version(view) {
-            Ok(_) => return,
-            Err(problem) => problem.with_remedy(),
-        },
-        (_, Ok(_), _) => return,
-    };
-    progress.refuse(view.key, [why]);
-}
-
-pub(crate) fn running_versions(view: &EtcdView<'_>) -> Vec<Version> {
-    let answers = view.observed.survey.etcd.answers();
-    let mut versions: Vec<_> = answers.map(|(_, status)| status.version).collect();
-    if versions.is_empty() {
-        versions.extend(view.inherited_version);
-    }
-    versions
-}
-
-/// Returns the template of the update revision, as far as it is known before the spec is applied.
-pub(crate) fn current_template(view: &EtcdView<'_>) -> Result<MemberTemplate, ReconcileError> {
-    let known = view
-        .observed
-        .objects
-        .update_revision()
-        .and_then(|it| view.revisions.0.get(it));
-    let observed = view.status().and_then(|it| it.observed_generation);
-    let template = match known {
-        Some(member_template) => member_template.template.clone(),
-        // After a takeover, the StatefulSet matches the spec only if this generation was reconciled.
-        None if observed == view.desired.etcd.metadata.generation => {
-            view.revisions.template_hash(&view.template_spec())?
-        }
-        None => TemplateHash("unknown".to_owned()),
-    };
-    Ok(MemberTemplate {
-        version: template_version(view),
-        template,
-    })
+/// Returns the version in the operator's configuration, if that version waits for the reconcile annotation.
+pub(crate) fn unapproved_version(view: &EtcdView<'_>) -> Option<Version> {
+    let target = VersionInputs::from_view(view).target();
+    (target.configured != target.approved).then_some(target.configured)
 }
 
 /// Returns the target of the next rolling update.
@@ -174,13 +238,13 @@ pub(crate) fn next_version(view: &EtcdView<'_>, record: &Record) -> Version {
 /// Returns what the rollout permits for this Etcd.
 pub(crate) fn permit(view: &EtcdView<'_>, record: &Record) -> Permit {
     let rollout = view
-        .context
+        .settings
         .rollout
         .as_ref()
-        .filter(|it| it.governs(&view.desired.etcd));
+        .filter(|it| it.governs(view.etcd));
     rollout.map_or(Permit::Roll, |it| {
         // The rollout reads `status.upgrade` of all Etcds. Without it, waves and limits would not hold.
-        let turn = if view.state.is_hidden_from_status() {
+        let turn = if view.is_state_hidden {
             Turn::Later
         } else {
             it.turn(view.key)
@@ -202,17 +266,4 @@ pub(crate) fn is_changing_version(view: &EtcdView<'_>) -> bool {
     view.spec().running() > 0
         && pending_version(view).is_none()
         && (differs || view.current_record().is_ok_and(is_unfinished))
-}
-
-/// An Etcd starts over if no member ever ran, because the image cannot be pulled, and its version is no
-/// longer offered. The engine cannot correct such a mistyped tag: its preflight needs running members.
-pub(crate) async fn has_bootstrap_failed(view: &EtcdView<'_>) -> Result<bool, ApiError> {
-    let pods = &view.observed.objects.pods;
-    let is_stuck = pods.values().any(stranded)
-        && !pods.values().any(ready)
-        && view.stored_record().is_none()
-        && view.catalog().offered(template_version(view)).is_none();
-    // The source store may need another etcd version than the one that was first specified.
-    let is_restoring = view.spec().bootstrap.is_some() && !pods.values().any(ready);
-    Ok((is_stuck || is_restoring) && registered_members(view.spec(), &view.leases().await?) == 0)
 }

@@ -11,7 +11,8 @@ use druid_operator_core::etcds::{Process, may_vote, process};
 use druid_operator_core::leases::renew_time;
 use druid_operator_core::render::has_source_store;
 use druid_operator_core::status::{
-    Backup, BackupPlan, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet, StatusInputs,
+    Backup, BackupPlan, LeaseClocks, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet,
+    StatusInputs,
 };
 use druid_sidecar_core::auth::AuthReport;
 use druid_sidecar_core::backup_report::{FAILURE, RestoreReport, standing};
@@ -34,23 +35,22 @@ const DEFAULT_SNAPSHOT_TIMEOUT: SignedDuration = SignedDuration::from_mins(15);
 pub(crate) fn status_inputs(
     view: &EtcdView<'_>,
     leases: &[Lease],
-    progress: &Progress,
+    clocks: &LeaseClocks,
+    progress: Progress<'_>,
 ) -> StatusInputs {
     let (spec, replicas) = (&view.desired.spec, remaining_members(view));
     let find = |name: &str| leases.iter().find(|it| it.name_any() == name);
     let members = (0..replicas).filter_map(|ordinal| {
         let name = spec.member(ordinal);
         let mut known = member_lease(find(&name)?);
-        known.renewed = known
-            .renewed
-            .map(|it| view.cache.clocks.local_time(&name, it));
+        known.renewed = known.renewed.map(|it| clocks.local_time(&name, it));
         Some((MemberName(name), known))
     });
     let snapshot = |name: String| {
         let lease = find(&name)?;
         Some(SnapshotLease {
             created: lease.creation_timestamp()?.0,
-            renewed: renew_time(lease).map(|at| view.cache.clocks.local_time(&name, at)),
+            renewed: renew_time(lease).map(|at| clocks.local_time(&name, at)),
         })
     };
     let sidecar = spec.pods.as_ref().ok().map(|it| &it.sidecar);
@@ -80,14 +80,14 @@ pub(crate) fn status_inputs(
     StatusInputs {
         namespace: view.key.namespace.clone(),
         name: view.key.name.clone(),
-        generation: view.desired.etcd.metadata.generation.unwrap_or_default(),
+        generation: view.etcd.metadata.generation.unwrap_or_default(),
         replicas,
-        scale_in: progress.scale_in.clone(),
+        scale_in: progress.scale_in.status.clone(),
         member_prefix: spec.member_prefix.clone(),
         addresses: spec.addresses.clone(),
         source: spec.source.kept.clone(),
         held: start_blocker(view, progress),
-        bootstrap_pending: progress.deferred_scale_out.is_some()
+        bootstrap_pending: progress.deferred_scale_out().is_some()
             || objects.pods.values().any(has_source_store),
         version_change_pending: is_changing_version(view),
         requires_authentication: spec.auth.as_ref().is_some_and(|it| it.is_enabled),
@@ -99,7 +99,7 @@ pub(crate) fn status_inputs(
         pod_blockers: view.observed.pod_blockers.clone(),
         claims: view.observed.claims.clone(),
         live: is_surveyed.then(|| view.observed.survey.etcd.clone()),
-        thresholds: view.context.config.thresholds,
+        thresholds: view.settings.config.thresholds,
         previous: previous_status(view),
     }
 }
@@ -126,7 +126,7 @@ fn remaining_members(view: &EtcdView<'_>) -> u16 {
 }
 
 /// Returns what blocks the members from joining the source cluster, or from restoring the source store.
-fn start_blocker(view: &EtcdView<'_>, progress: &Progress) -> Option<String> {
+fn start_blocker(view: &EtcdView<'_>, progress: Progress<'_>) -> Option<String> {
     let remedy = if view.spec().source.is_empty() {
         "check its log"
     } else {
@@ -138,7 +138,7 @@ fn start_blocker(view: &EtcdView<'_>, progress: &Progress) -> Option<String> {
         }
         Process::Absent | Process::NotStarted { .. } | Process::Running { .. } => None,
     };
-    let refused = progress.failures.first().map(|it| it.cause.clone());
+    let refused = progress.failures().next().map(|it| it.cause.clone());
     refused.or_else(|| view.observed.objects.pods.iter().find_map(failure_of))
 }
 
@@ -151,7 +151,7 @@ fn stateful_set_inputs(view: &EtcdView<'_>) -> Lookup<StatefulSet> {
     let same = |(name, member_template): (
         &String,
         &druid_upgrade::etcd::member_template::MemberTemplate,
-    )| { (*member_template == view.template).then(|| name.clone()) };
+    )| { (member_template == view.template).then(|| name.clone()) };
     Lookup::Found(StatefulSet {
         generation: set.metadata.generation.unwrap_or_default(),
         observed_generation: status.observed_generation.unwrap_or_default(),

@@ -1,37 +1,37 @@
 //! Summarizes a reconcile for `status.lastOperation`.
 
-use druid_api::names;
+use druid_api::{self as api, names};
 use druid_operator_core::etcds::ready;
 use druid_operator_core::pod_blocker::PodBlocker;
 use druid_operator_core::render::SpecError;
-use druid_operator_core::status::operation::Outcome;
+use druid_operator_core::status::operation::{Code, Component, Failure, Outcome};
 use druid_operator_core::tls::peer_stage::PeerStage;
+use druid_upgrade::problem::Diagnostic as _;
 
-use super::failures::failures;
 use crate::etcds::error::forbidden;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::progress::{Progress, WaitingFor};
 use crate::etcds::plan::version::{pending_version, unapproved_version};
 
 /// Returns the outcome for `status.lastOperation`.
-pub(crate) fn outcome(view: &EtcdView<'_>, progress: &Progress) -> Outcome {
-    let denied = view.context.permissions.missing(&view.key.namespace);
+pub(crate) fn outcome(view: &EtcdView<'_>, progress: Progress<'_>) -> Outcome {
+    let denied = view.settings.permissions.missing(&view.key.namespace);
     let denied = denied
         .into_iter()
         .map(forbidden)
-        .chain(progress.conflict.clone());
+        .chain(progress.conflict.cloned());
     let mut spec_errors = failures(spec_errors(view, progress))
         .chain(denied)
         .peekable();
-    let outcome = match &progress.waiting_for {
-        Some(WaitingFor::Turn(why) | WaitingFor::Others(why)) if progress.failures.is_empty() => {
+    let outcome = match progress.waiting_for() {
+        Some(WaitingFor::Turn(why) | WaitingFor::Others(why)) if !progress.is_blocked() => {
             Outcome::Waiting(why.clone())
         }
         Some(_) | None => {
-            let failures = progress.failures.clone();
+            let failures = progress.failures().cloned().collect();
             Outcome::reconciled(
                 failures,
-                progress.shown.as_ref(),
+                progress.update.summary.as_ref(),
                 pending_work(view, progress),
             )
         }
@@ -70,14 +70,14 @@ fn with_denial(view: &EtcdView<'_>, message: String) -> String {
 /// Returns the parts of the spec that cannot be applied.
 pub(crate) fn spec_errors<'a>(
     view: &'a EtcdView<'_>,
-    progress: &'a Progress,
+    progress: Progress<'a>,
 ) -> impl Iterator<Item = &'a SpecError> {
-    view.desired.problems.iter().chain(&progress.spec_errors)
+    view.desired.problems.iter().chain(progress.spec_errors())
 }
 
 /// Explains why the members do not get the configured etcd version, with the remedy.
 fn withheld_version(view: &EtcdView<'_>) -> Option<String> {
-    if let Some(version) = pending_version(view).filter(|_| view.state.is_hidden_from_status()) {
+    if let Some(version) = pending_version(view).filter(|_| view.is_state_hidden) {
         return Some(format!(
             "the rollout of etcd {version} needs druid's CRDs: install them, or remove `rollout` from the \
              operator's configuration"
@@ -92,7 +92,7 @@ fn withheld_version(view: &EtcdView<'_>) -> Option<String> {
 
 /// Returns the message for an unapproved spec change.
 pub(crate) fn unapproved_message(view: &EtcdView<'_>) -> String {
-    let generation = view.desired.etcd.metadata.generation.unwrap_or_default();
+    let generation = view.etcd.metadata.generation.unwrap_or_default();
     let (name, value) = (names::OPERATION, names::OPERATION_RECONCILE);
     format!(
         "generation {generation} of the spec is not approved; annotate the Etcd with {name}={value}"
@@ -100,14 +100,14 @@ pub(crate) fn unapproved_message(view: &EtcdView<'_>) -> String {
 }
 
 /// Describes why the pods do not match the spec yet.
-fn pending_work(view: &EtcdView<'_>, progress: &Progress) -> Option<String> {
-    if let Some(scale_in) = &progress.scale_in {
+fn pending_work(view: &EtcdView<'_>, progress: Progress<'_>) -> Option<String> {
+    if let Some(scale_in) = &progress.scale_in.status {
         return Some(scale_in.to_string());
     }
-    if let Some(deferred) = progress.deferred_scale_out {
+    if let Some(deferred) = progress.deferred_scale_out() {
         return Some(deferred.to_string());
     }
-    if let Some(what) = &progress.pending_check {
+    if let Some(what) = &progress.sync.pending_check {
         return Some(what.clone());
     }
     let wanted = usize::from(view.spec().replicas);
@@ -128,11 +128,27 @@ fn pending_work(view: &EtcdView<'_>, progress: &Progress) -> Option<String> {
     if PeerStage::of_spec(&view.desired.spec) == PeerStage::Dial {
         return Some("peer TLS is being switched, which takes two rolling updates".to_owned());
     }
-    let old = view.templates_of_pods().filter(|it| *it != view.template);
+    let old = view.templates_of_pods().filter(|it| it != view.template);
     let old = if view.spec().suspended {
         0
     } else {
         old.count()
     };
     (old > 0).then(|| format!("{old} of {wanted} members are not yet updated"))
+}
+
+pub(crate) fn failures<'a>(
+    problems: impl IntoIterator<Item = &'a SpecError>,
+) -> impl Iterator<Item = Failure> {
+    problems.into_iter().map(|problem| Failure {
+        code: Code::Sync(Component::StatefulSet),
+        message: problem.field().to_owned(),
+        cause: problem.with_remedy(),
+    })
+}
+
+pub(crate) fn run_id(etcd: &api::Etcd) -> String {
+    let metadata = &etcd.metadata;
+    let uid = metadata.uid.as_deref().unwrap_or_default();
+    format!("{uid}-{}", metadata.generation.unwrap_or_default())
 }

@@ -6,46 +6,22 @@ use druid_api::conditions::{Kind, find};
 use druid_common::clock::now;
 use druid_operator_core::etcds::scale_in::ScaleInBlocker;
 use druid_operator_core::etcds::{Pace, StatusWrite, is_progressing, ready};
+use druid_operator_core::status::LeaseClocks;
 use druid_operator_core::status::operation::Outcome;
 use druid_operator_core::tls::Handshakes;
 use druid_upgrade::Step;
-use druid_upgrade_engine::checks::Checks;
 use jiff::{SignedDuration, Timestamp};
 
 use super::outcome::{outcome, spec_errors};
 use super::status::Reported;
-use crate::etcds::Context;
-use crate::etcds::cache::Idle;
-use crate::etcds::members::clients::Clients;
+use crate::etcds::cache::{Idle, Retention, WriteGapRetention};
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::progress::{Progress, WaitingFor};
 use crate::etcds::plan::scale_out::scaling_reason;
-use crate::object_key::ObjectKey;
 use crate::workqueue::Next;
 
 /// How long an unsettled Etcd is polled frequently after its readiness has changed.
 const RECENT_CHANGE: SignedDuration = SignedDuration::from_mins(1);
-
-/// Skips the reconcile of an idle Etcd whose members have renewed their Leases, and returns when to check again.
-/// Returns `None` if a reconcile is due. `renewed` reads the watch cache, so an idle Etcd causes no request.
-pub(crate) fn stay_idle(
-    context: &Context,
-    key: &ObjectKey,
-    renewed: impl Fn(&ObjectKey) -> Option<Timestamp>,
-) -> Option<Next> {
-    let idle = context.idle(key)?;
-    let at = now();
-    let mut first = idle.until;
-    for (name, offset) in idle.leases {
-        let expires = renewed(&key.sibling(&name))?
-            .checked_add(context.config.thresholds.unknown.saturating_add(offset))
-            .ok()?;
-        first = Some(first.map_or(expires, |first| first.min(expires)));
-    }
-    let wait = first?.duration_since(at);
-    wait.is_positive()
-        .then(|| Next::RequeueAfter(wait.unsigned_abs() + Duration::from_millis(1)))
-}
 
 /// Returns whether the status reports all desired members as ready.
 fn is_healthy(view: &EtcdView<'_>) -> bool {
@@ -66,23 +42,22 @@ fn readiness(view: &EtcdView<'_>) -> (bool, Option<Timestamp>) {
     (condition.is_some_and(|it| it.status == "True"), since)
 }
 
-fn pace(view: &EtcdView<'_>, progress: &Progress) -> Pace {
+fn pace(view: &EtcdView<'_>, progress: Progress<'_>) -> Pace {
     let serving = view.pods().filter(|it| ready(it));
-    let mut pace = match &progress.step {
+    let mut pace = match &progress.update.step {
         None => Pace::Idle,
         Some(step) if serving.count() < view.spec().replicas.into() => Pace::with_unready_pod(step),
         Some(step) => Pace::of(step),
     };
-    if !progress.failures.is_empty() || matches!(progress.waiting_for, Some(WaitingFor::Others(_)))
-    {
+    if progress.is_blocked() || matches!(progress.waiting_for(), Some(WaitingFor::Others(_))) {
         pace = pace.or(Pace::Seldom);
     }
     // No watch reports the end of the update that a scale-out waits for.
-    if progress.deferred_scale_out.is_some() && progress.step == Some(Step::Done) {
+    if progress.deferred_scale_out().is_some() && progress.update.step == Some(Step::Done) {
         pace = pace.or(Pace::Soon);
     }
     // New pods are withdrawn when a member has been unscheduled for some time.
-    if scaling_reason(&view.desired.etcd).is_some() || progress.deferred_scale_out.is_some() {
+    if scaling_reason(view.etcd).is_some() || progress.deferred_scale_out().is_some() {
         pace = pace.or(Pace::Seldom);
     }
     // No watch reports that kubelet has refreshed a certificate.
@@ -94,13 +69,13 @@ fn pace(view: &EtcdView<'_>, progress: &Progress) -> Pace {
     if view.role().is_shared() && view.spec().replicas > 0 {
         pace = pace.or(Pace::Seldom);
     }
-    if progress.pending_check.is_some() {
+    if progress.sync.pending_check.is_some() {
         pace = pace.or(Pace::Often);
     }
     if spec_errors(view, progress).next().is_some() {
         pace = pace.or(Pace::Rarely);
     }
-    if let Some(scale_in) = &progress.scale_in {
+    if let Some(scale_in) = &progress.scale_in.status {
         pace = pace.or(scale_in
             .waits
             .as_ref()
@@ -109,11 +84,11 @@ fn pace(view: &EtcdView<'_>, progress: &Progress) -> Pace {
     let is_settled = match outcome(view, progress) {
         Outcome::Succeeded | Outcome::Approved(_) => true,
         // An Etcd is queued when its turn comes, and spec errors are handled above.
-        Outcome::Waiting(_) => matches!(progress.waiting_for, Some(WaitingFor::Turn(_))),
-        Outcome::Failed(_) => progress.failures.is_empty() && progress.shown.is_none(),
+        Outcome::Waiting(_) => matches!(progress.waiting_for(), Some(WaitingFor::Turn(_))),
+        Outcome::Failed(_) => !progress.is_blocked() && progress.update.summary.is_none(),
         Outcome::Processing(_) => false,
     };
-    if !(is_settled && is_healthy(view)) && progress.step.is_none() {
+    if !(is_settled && is_healthy(view)) && progress.update.step.is_none() {
         pace = pace.or(if has_changed_recently(view) {
             Pace::Often
         } else {
@@ -123,57 +98,75 @@ fn pace(view: &EtcdView<'_>, progress: &Progress) -> Pace {
     pace
 }
 
-pub(crate) fn requeue(view: &mut EtcdView<'_>, progress: &Progress, reported: Reported) -> Next {
-    let Reported {
-        writing,
-        until,
-        idle_until,
-    } = reported;
+/// When the Etcd is reconciled again, and what its cache keeps until then.
+pub(crate) struct Requeue {
+    pub(crate) next: Next,
+    /// `None` keeps everything.
+    pub(crate) retention: Option<Retention>,
+}
+
+impl Requeue {
+    /// Ends a reconcile early. The next one continues its work.
+    pub(crate) fn after(delay: Duration) -> Self {
+        Self {
+            next: Next::RequeueAfter(delay),
+            retention: None,
+        }
+    }
+}
+
+/// Ends a complete reconcile.
+pub(crate) fn requeue(
+    view: &EtcdView<'_>,
+    progress: Progress<'_>,
+    reported: Reported,
+    clocks: &LeaseClocks,
+) -> Requeue {
     let pace = pace(view, progress);
-    // If no step is pending, the StatefulSet controller may be lagging.
-    if progress
-        .step
-        .as_ref()
-        .map_or(pace != Pace::Often, |it| !is_progressing(it, false))
-    {
-        // An outage stops the upgrade, and is measured to its end.
-        let is_unfinished = progress.step.as_ref().is_some_and(|it| *it != Step::Done);
-        view.cache
-            .write_gap
-            .take_if(|it| !(is_unfinished && it.is_open()));
-    }
-    let is_rolling = progress.step.is_some() && matches!(pace, Pace::Soon | Pace::Often);
-    if !is_rolling {
-        view.cache.clients = Clients::default();
-    }
-    let idle = pace == Pace::Idle && !matches!(writing, StatusWrite::At(_));
-    if idle {
-        view.cache.image_checks.clear();
-        view.cache.checks = Checks::default();
-    }
-    view.cache.idle = idle.then(|| Idle {
-        leases: view
-            .spec()
-            .members()
-            .map(|it| {
-                let offset = view.cache.clocks.offset(&it);
-                (it, offset)
-            })
-            .collect(),
-        until: idle_until,
-    });
-    let at = match writing {
-        StatusWrite::At(at) => Some(until.map_or(at, |until| until.min(at))),
-        StatusWrite::Nothing | StatusWrite::Now => until,
+    let batched_write = match reported.writing {
+        StatusWrite::At(at) => Some(at),
+        StatusWrite::Nothing | StatusWrite::Now => None,
     };
-    let timed = at.map(|at| {
+
+    let is_idle = pace == Pace::Idle && batched_write.is_none();
+    let retention = Retention {
+        keeps_clients: progress.update.step.is_some() && matches!(pace, Pace::Soon | Pace::Often),
+        write_gap: write_gap_retention(progress.update.step.as_ref(), pace),
+        idle: is_idle.then(|| Idle {
+            leases: view
+                .spec()
+                .members()
+                .map(|member| (member.clone(), clocks.offset(&member)))
+                .collect(),
+            until: reported.validity.idle_until,
+        }),
+    };
+
+    let deadline = reported
+        .validity
+        .until
+        .into_iter()
+        .chain(batched_write)
+        .min();
+    let until_deadline = deadline.map(|at| {
         let wait = at.duration_since(now()).max(SignedDuration::from_millis(1));
         wait.unsigned_abs() + Duration::from_millis(1)
     });
-    let paced = pace.after().map(SignedDuration::unsigned_abs);
-    match (timed, paced) {
-        (None, None) => Next::AwaitChange,
-        (Some(one), None) | (None, Some(one)) => Next::RequeueAfter(one),
-        (Some(one), Some(other)) => Next::RequeueAfter(one.min(other)),
+    let until_poll = pace.after().map(SignedDuration::unsigned_abs);
+    let delay = until_deadline.into_iter().chain(until_poll).min();
+
+    Requeue {
+        next: delay.map_or(Next::AwaitChange, Next::RequeueAfter),
+        retention: Some(retention),
+    }
+}
+
+fn write_gap_retention(step: Option<&Step>, pace: Pace) -> WriteGapRetention {
+    match step {
+        // The StatefulSet controller may be lagging.
+        None if pace == Pace::Often => WriteGapRetention::Keep,
+        Some(step) if is_progressing(step, false) => WriteGapRetention::Keep,
+        None | Some(Step::Done) => WriteGapRetention::Drop,
+        Some(_) => WriteGapRetention::KeepWhileOpen,
     }
 }

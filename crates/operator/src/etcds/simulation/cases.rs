@@ -854,12 +854,21 @@ fn an_approval_during_a_rolling_update_is_not_lost() {
     super::run(114, &events).unwrap();
 }
 
+/// Each worker holds one such future. An unoptimized build also copies its parts on the stack, so large values are boxed.
+#[test]
+fn a_reconcile_uses_little_memory() {
+    case(true, async |it| {
+        let bytes = size_of_val(&*it.operator.reconcile("a"));
+        assert!(bytes <= 48 * 1024, "{bytes}");
+    });
+}
+
 #[test]
 fn connections_are_kept_only_during_a_rolling_update() {
     case(true, async |it| {
         let kept = |it: &Simulation| {
             let caches = it.operator.context.caches.lock().unwrap();
-            let clients = format!("{:?}", caches[&object_key("a")].clients);
+            let clients = format!("{:?}", caches[&object_key("a")].observer.clients);
             clients.matches("CachedClient").count()
         };
         assert_eq!(kept(it), 0);

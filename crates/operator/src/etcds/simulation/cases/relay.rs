@@ -92,7 +92,7 @@ fn a_late_or_replaying_sidecar_pauses_the_upgrade_and_reverts_no_member() {
             };
             it.cluster().sidecars.faults.insert(pod.clone(), fault);
             let before = it.versions("a");
-            let limit = it.operator.context.limits.member.as_secs();
+            let limit = it.operator.context.settings.limits.member.as_secs();
             it.wait(u16::try_from(limit + 30).unwrap()).await;
             assert_eq!(it.versions("a"), before, "{fault:?}");
             let etcd = it.cluster().server.get("etcds", "a").unwrap().to_string();

@@ -6,32 +6,38 @@ use std::sync::PoisonError;
 use druid_operator_core::etcds::risks::{RiskInputs, SeenNodes};
 use druid_upgrade::problem::Diagnostic as _;
 
+use crate::etcds::Context;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::version::target_version;
 
 /// Publishes one Event for each risk that has not been reported, and returns the codes of all reported risks.
 ///
 /// A code stays reported. Otherwise every restart of a member or of the operator would repeat the Event.
-pub(crate) async fn warn_about_risks(view: &EtcdView<'_>) -> BTreeSet<String> {
+pub(crate) async fn warn_about_risks(context: &Context, view: &EtcdView<'_>) -> BTreeSet<String> {
     let inputs = RiskInputs {
         spec: view.spec(),
         version: Some(target_version(view).minor),
         pods: &view.pods().collect::<Vec<_>>(),
-        has_several_nodes: has_seen_several_nodes(view),
+        has_several_nodes: has_seen_several_nodes(context, view),
     };
 
-    let mut reported = view.state.current.reported_risks.clone();
+    let mut reported = view.state.reported_risks.clone();
     for risk in inputs.risks() {
         let code = risk.code();
-        if !reported.contains(code) && view.warn("Reconcile", code, &risk.with_remedy()).await {
+        if !reported.contains(code)
+            && context
+                .apis
+                .warn(view.etcd, "Reconcile", code, &risk.with_remedy())
+                .await
+        {
             reported.insert(code.to_owned());
         }
     }
     reported
 }
 
-fn has_seen_several_nodes(view: &EtcdView<'_>) -> bool {
-    let nodes = view.context.seen_nodes.lock();
+fn has_seen_several_nodes(context: &Context, view: &EtcdView<'_>) -> bool {
+    let nodes = context.seen_nodes.lock();
     let mut nodes = nodes.unwrap_or_else(PoisonError::into_inner);
     nodes.note(view.pods());
     *nodes == SeenNodes::Several

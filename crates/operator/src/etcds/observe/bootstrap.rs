@@ -1,0 +1,36 @@
+//! Reads the inputs of [`druid_operator_core::etcds::bootstrap`].
+
+use druid_operator_core::etcds::bootstrap::Evidence;
+use druid_operator_core::etcds::registered_members;
+use druid_operator_core::render::{Spec, check_ownership};
+
+use crate::etcds::apis::Apis;
+use crate::object_key::ObjectKey;
+use crate::request::ApiError;
+
+pub(crate) async fn evidence(
+    apis: &Apis,
+    key: &ObjectKey,
+    spec: &Spec,
+) -> Result<Evidence, ApiError> {
+    let set = apis.stateful_set(key).await?;
+    let has_stateful_set =
+        set.is_some_and(|it| check_ownership(&it.metadata, &spec.identity).is_ok());
+    let second_claim = match spec.claim(1).filter(|_| !has_stateful_set) {
+        Some(name) => apis.claim(&key.namespace, &name).await?.map(|_| name),
+        None => None,
+    };
+    Ok(Evidence {
+        has_stateful_set,
+        has_run: has_run(apis, key, spec).await?,
+        second_claim,
+    })
+}
+
+/// Returns whether a member of this Etcd has ever started.
+pub(crate) async fn has_run(apis: &Apis, key: &ObjectKey, spec: &Spec) -> Result<bool, ApiError> {
+    let mut leases = apis.leases(key).await?;
+    // The Leases of a deleted Etcd with the same name may still await garbage collection.
+    leases.retain(|it| check_ownership(&it.metadata, &spec.identity).is_ok());
+    Ok(registered_members(spec, &leases) > 0)
+}

@@ -1,0 +1,152 @@
+//! The first step: observes the cluster, and selects the replica count and the etcd version.
+
+use druid_common::clock::now;
+use druid_operator_core::etcds::pruning::Pruning;
+use druid_operator_core::etcds::{EffectiveSpec, has_approval_expired, registered_members};
+use druid_operator_core::render::SpecError;
+use druid_operator_core::status::operation::Failure;
+use druid_upgrade::problem::Diagnostic as _;
+
+use super::replicas::ReplicaStep;
+use crate::etcds::Context;
+use crate::etcds::apis::Apis;
+use crate::etcds::cache::{ObserverCache, WriterCache};
+use crate::etcds::desired::{DesiredEtcd, VersionEvidence};
+use crate::etcds::error::ReconcileError;
+use crate::etcds::observe::objects::{cluster_objects, revision};
+use crate::etcds::observe::observer::Observer;
+use crate::etcds::observe::pruning::with_lost_fields;
+use crate::etcds::observe::tasks::task_claims;
+use crate::etcds::plan::progress::{PlanningResult, refusal};
+use crate::etcds::plan::version::{VersionInputs, target_version};
+use crate::etcds::state::StateStore;
+use crate::etcds::writer::{StateChange, StateWriter};
+use crate::object_key::ObjectKey;
+use crate::request::ApiError;
+
+/// What the later steps work with.
+pub(crate) struct Planned<'a> {
+    pub(crate) desired: Box<DesiredEtcd>,
+    pub(crate) observer: Observer<'a>,
+    pub(crate) writer: StateWriter<'a>,
+    pub(crate) result: PlanningResult,
+}
+
+pub(crate) async fn observe_and_plan<'a>(
+    context: &'a Context,
+    key: &'a ObjectKey,
+    effective: Box<EffectiveSpec>,
+    mut store: Box<StateStore>,
+    observer_cache: &'a mut ObserverCache,
+    writer_cache: &'a mut WriterCache,
+) -> Result<Planned<'a>, ReconcileError> {
+    let apis = &context.apis;
+    let objects = cluster_objects(apis, key, &effective.spec).await?;
+
+    let grants = &mut store.current.grants;
+    if grants.holder().is_some_and(|claim| claim.task.is_some()) {
+        grants.release_if_ended(&task_claims(apis, key).await?, now());
+    }
+
+    // What was recorded before another operator managed the Etcd no longer applies.
+    let mut revisions = writer_cache.revisions(&effective.etcd);
+    let is_takeover =
+        has_approval_expired(objects.set.as_ref(), objects.update_revision(), &revisions);
+    if is_takeover {
+        store.current.approved_version = None;
+    }
+    let pod_revisions = objects.pods.values().filter_map(revision);
+    revisions.forget_if_foreign(pod_revisions.chain(objects.update_revision()));
+
+    // The replica count determines which members are queried.
+    let replica_step = ReplicaStep {
+        context,
+        key,
+        objects: &objects,
+        revisions: &revisions,
+        state: &store.current,
+    };
+    let (effective, replicas) = replica_step.run(effective).await?;
+    let has_started = objects.set.is_some() || !revisions.is_empty();
+    let settings = &context.settings;
+    let host_paths = settings.host_paths.with_mounts_of(objects.pod_specs());
+    let observer = Observer::start(context, key, &effective.spec, objects, observer_cache).await;
+
+    let etcd = &effective.etcd;
+    let pruning = with_lost_fields(apis, etcd, store.pruning.clone(), has_started).await?;
+    let result = PlanningResult {
+        replicas,
+        handshakes: observer.latest().handshakes(),
+        failures: pruning_failures(key, &pruning, has_started),
+        pruning,
+    };
+
+    let versions = VersionInputs {
+        settings,
+        etcd,
+        spec: &effective.spec,
+        observed: observer.latest(),
+        state: &store.current,
+        revisions: &revisions,
+        unwritten_record: writer_cache.unwritten_record(etcd).map(|it| &it.record),
+        evidence: VersionEvidence::default(),
+    };
+    let versions = with_evidence(apis, key, versions).await?;
+    let template = versions.current_template()?;
+    let version = template.version;
+    let evidence = versions.evidence;
+
+    let (desired, etcd) = DesiredEtcd::split(*effective, host_paths, evidence);
+    let mut writer = StateWriter::new(context, key, writer_cache, store, etcd, revisions, template);
+    if is_takeover {
+        writer.stage(StateChange::TakenOverVersion(version));
+    }
+    // The target stays approved after the reconcile annotation is removed.
+    let target = target_version(&writer.view(&desired, &observer));
+    writer.stage(StateChange::ApprovedVersion(target));
+
+    Ok(Planned {
+        desired,
+        observer,
+        writer,
+        result,
+    })
+}
+
+/// A new Etcd does not start without its pruned fields, because a clone would be empty and backups unencrypted.
+fn pruning_failures(key: &ObjectKey, pruning: &Pruning, has_started: bool) -> Vec<Failure> {
+    if has_started {
+        return Vec::new();
+    }
+    let problems = pruning.lost.iter().map(|field| SpecError::FieldPruned {
+        field: field.path(),
+    });
+    problems
+        .map(|problem| refusal(key, problem.with_remedy()))
+        .collect()
+}
+
+/// Reads the evidence that the version depends on. For most Etcds, this makes no request.
+async fn with_evidence<'a>(
+    apis: &Apis,
+    key: &ObjectKey,
+    mut inputs: VersionInputs<'a>,
+) -> Result<VersionInputs<'a>, ApiError> {
+    if let Some(set) = &inputs.observed.objects.set
+        && inputs.needs_inherited_version()
+        && let Some(config) = apis
+            .config_map(&key.namespace, &inputs.spec.identity.config_map())
+            .await?
+    {
+        inputs.evidence.inherited_version = inputs
+            .settings
+            .releases
+            .rendered_by_etcd_druid(set, &config);
+    }
+
+    if inputs.may_bootstrap_again() {
+        let leases = apis.leases(key).await?;
+        inputs.evidence.is_bootstrapping_again = registered_members(inputs.spec, &leases) == 0;
+    }
+    Ok(inputs)
+}

@@ -1,0 +1,138 @@
+//! Completes the desired state with what depends on Secrets: the stage of peer TLS, the checksum of the CA bundles, and
+//! the host paths of Local stores.
+
+use druid_operator_core::etcds::ready;
+use druid_operator_core::render::{SpecError, missing_secrets};
+use druid_operator_core::tls::peer_stage::PeerStage;
+use druid_upgrade::problem::Diagnostic as _;
+
+use crate::etcds::act::auth::create_password;
+use crate::etcds::act::tls::{issue_certificates, update_peer_urls};
+use crate::etcds::apis::Apis;
+use crate::etcds::desired::DesiredEtcd;
+use crate::etcds::observe::observer::Observer;
+use crate::etcds::observe::view::EtcdView;
+use crate::etcds::plan::peer_tls::{next_peer_stage, peer_url_updates};
+use crate::etcds::plan::progress::{Progress, SecretsResult, refusal};
+use crate::etcds::plan::secrets::{
+    Secrets, certificate_expiries, host_paths, secret_names, unusable_auth_secret,
+    with_current_bundles,
+};
+use crate::etcds::writer::{StateChange, StateWriter};
+use crate::request::ApiError;
+use crate::tls::secrets::SecretsError;
+
+/// Returns the desired state from which the objects can be rendered.
+pub(crate) async fn resolve_secrets(
+    apis: &Apis,
+    desired: Box<DesiredEtcd>,
+    observer: &mut Observer<'_>,
+    writer: &mut StateWriter<'_>,
+    earlier: Progress<'_>,
+) -> Result<(Box<DesiredEtcd>, SecretsResult), ApiError> {
+    if !desired.is_applicable() {
+        return Ok((desired, SecretsResult::default()));
+    }
+    let mut desired = with_next_peer_stage(apis, desired, observer, writer).await?;
+
+    let view = writer.view(&desired, observer);
+    let (secrets, mut result) = read_secrets(apis, &view, earlier).await?;
+
+    let mut tls = view.state.tls.clone();
+    if !earlier.is_blocked() && result.failures.is_empty() {
+        match with_current_bundles(&view, &secrets) {
+            Ok(updated) => tls = updated,
+            Err(error) => result.failures.push(refusal(view.key, error)),
+        }
+    }
+
+    desired.host_paths = host_paths(&view, &secrets);
+    if let Ok(pods) = &mut desired.spec.pods {
+        pods.annotations.extend(tls.annotations().clone());
+    }
+    writer.stage(StateChange::Tls(tls));
+    Ok((desired, result))
+}
+
+/// Replaces the desired peer TLS settings with those of the next stage.
+async fn with_next_peer_stage(
+    apis: &Apis,
+    mut desired: Box<DesiredEtcd>,
+    observer: &mut Observer<'_>,
+    writer: &mut StateWriter<'_>,
+) -> Result<Box<DesiredEtcd>, ApiError> {
+    let view = writer.view(&desired, observer);
+    let mut tls = view.state.tls.clone();
+    if let Some(template) = view.pod_template() {
+        tls.adopt(template);
+    }
+
+    let target = PeerStage::of_spec(&desired.spec);
+    let uses_peer_tls = target != PeerStage::Off || tls.has_peer_tls();
+    if desired.spec.has_pods() && uses_peer_tls {
+        let mut stage = view.pod_template().map_or(target, PeerStage::of_template);
+        if stage != target || !view.pods().any(ready) {
+            stage = next_peer_stage(&view, stage, &apis.leases(view.key).await?);
+        }
+        tls.enter_stage(stage, &mut desired.spec);
+
+        let updates = peer_url_updates(&writer.view(&desired, observer), stage);
+        for update in updates {
+            update_peer_urls(&observer.members(&desired.spec), update).await;
+        }
+    }
+
+    writer.stage(StateChange::Tls(tls));
+    Ok(desired)
+}
+
+/// Creates the Secrets that the operator manages, and reads the others.
+async fn read_secrets(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+    earlier: Progress<'_>,
+) -> Result<(Secrets, SecretsResult), ApiError> {
+    let mut result = SecretsResult::default();
+    let mut secrets = Secrets::new();
+    match issue_certificates(apis, view).await {
+        Ok(issued) => secrets = issued,
+        Err(SecretsError::Api(error)) => return Err(error),
+        // The issued certificates still work.
+        Err(error @ (SecretsError::CaMissing(_) | SecretsError::CaUnusable(_))) => {
+            result.spec_errors.push(SpecError::ManagedCaLost {
+                cause: error.to_string(),
+            });
+        }
+        Err(error) => result.failures.push(refusal(view.key, error)),
+    }
+    // After a failure, missing Secrets can be a mere consequence.
+    let reports_missing_secrets = !earlier.is_blocked() && result.failures.is_empty();
+
+    for name in secret_names(view) {
+        if !secrets.contains_key(&name) {
+            let found = apis.secret(&view.key.namespace, &name).await?;
+            secrets.extend(found.map(|secret| (name, secret)));
+        }
+    }
+    result.expiries = Some(certificate_expiries(view.spec(), &secrets));
+
+    if let Some(auth) = &view.spec().auth
+        && !secrets.contains_key(&auth.own.secret)
+        && let Some(created) = create_password(apis, view.key, &auth.own).await?
+    {
+        secrets.insert(auth.own.secret.clone(), created);
+    }
+    result.unusable_auth_secret = unusable_auth_secret(view.spec(), &secrets);
+    if let Some(why) = &result.unusable_auth_secret {
+        result.failures.push(refusal(view.key, why));
+    }
+
+    if reports_missing_secrets {
+        for problem in missing_secrets(view.etcd, &secrets.keys().cloned().collect()) {
+            result
+                .failures
+                .push(refusal(view.key, problem.with_remedy()));
+        }
+    }
+    Ok((secrets, result))
+}
