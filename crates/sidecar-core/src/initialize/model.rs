@@ -18,11 +18,15 @@ mod two_clusters;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_upgrade::etcd::member::MemberName;
 
-use super::super::history::{History, PeerAnswer, others};
+use super::super::history::{History, PeerAnswer, PeerHistory, others};
 use super::*;
+use crate::data_loss::DataPolicy;
+use crate::lease::RunHistory;
+use crate::recovery::{Instruction, Order};
 
 /// A safeguard to disable. The search must find a violation without each of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,20 @@
 //! Tests for `initialize`.
 
+use std::time::Duration;
+
+use druid_backup_core::history::History;
+use druid_etcd_format::Revision;
+use druid_etcd_format::data_dir::summary::DataSummary;
 use druid_upgrade::etcd::version::Minor;
 
 use super::*;
-use crate::shared::Shared;
+use crate::data_loss::DataPolicy;
+use crate::history::PeerHistory;
+use crate::lease::{self, RunHistory};
+use crate::recovery::{Instruction, Memory, Order, OrderProgress};
+use crate::replaced_objects::Mismatch;
+use crate::set_back::PeerData;
+use crate::shared::{Shared, Sharing};
 
 fn revision(number: i64) -> Revision {
     Revision::new(number).unwrap()
