@@ -1,8 +1,17 @@
 //! Decides whether a restore would continue the history of a member's data. Only then may it replace intact data.
 //!
-//! The restored timeline must descend from the data without leaving out any of its writes, and every snapshot that a
-//! restore could read must have the data's last revision with the same content. That applies to the database, and
-//! to the writes that are only in the WAL.
+//! **The result is [`History::Same`] only if the backups contain the writes of the local data.** Revision numbers cannot show
+//! that, because two clusters use the same numbers for different writes. The comparison therefore has three steps:
+//!
+//! 1. The timeline that a restore would select must descend from the data without leaving out any of its writes.
+//! 2. A snapshot must have the database's last revision with the same content, and no snapshot that a restore could read may
+//!    contradict it. The content is compared by its *fingerprint*, a digest of the events of one revision.
+//! 3. The same applies to the last write that is only in the WAL, which [`pending`] predicts.
+//!
+//! A *timeline* is one history in the store. A restore starts a new timeline, which *forks* from its parent at the restored
+//! revision, and then *bumps* the revision beyond all earlier ones.
+//!
+//! With [`History::Other`], a member keeps its data. With [`History::Unknown`], the user has to choose.
 
 pub mod pending;
 
@@ -44,33 +53,32 @@ pub fn compare<E>(
     local: &LocalHistory,
     mut read: impl FnMut(&Object, Revision) -> Result<Option<Fingerprint>, E>,
 ) -> Result<History, E> {
+    // More than one cluster may be writing to the store.
     if listing.timelines().active().len() > 1 {
         return Ok(History::Other);
     }
+
+    // Data without any write has nothing to lose to the backups of its own Etcd.
     if local.reached == Revision::FIRST && !listing.timeline().has_other_writer(writer) {
         return Ok(History::Same);
     }
-    let path = match path_to_data(listing, writer, local) {
-        Ok(path) => path,
-        Err(history) => return Ok(history),
+
+    let timelines = match trace_ancestry(listing, writer, local) {
+        Ancestry::Plausible(timelines) => timelines,
+        Ancestry::Unrelated => return Ok(History::Other),
+        Ancestry::Ambiguous => return Ok(History::Unknown),
     };
-    let mut found = History::Unknown;
-    for timeline in path {
-        let listing = listing.on(timeline.id);
-        if deltas_disagree(&listing, local.database, &mut read)? {
-            return Ok(History::Other);
-        }
-        match compare_on_timeline(&listing, local, &mut read)? {
-            History::Other => return Ok(History::Other),
-            History::Same => found = History::Same,
-            History::Unknown => {}
-        }
+
+    let database_history = compare_database(listing, &timelines, local, &mut read)?;
+    if database_history != History::Same {
+        return Ok(database_history);
     }
-    // A different WAL does not prove another history: a later leader may have overwritten its last entries.
-    if found == History::Same && compare_wal(listing, local, &mut read)? != History::Same {
-        return Ok(History::Unknown);
-    }
-    Ok(found)
+
+    Ok(match compare_wal(listing, local, &mut read)? {
+        History::Same => History::Same,
+        // A different WAL does not prove another history: a later leader may have overwritten its last entries.
+        History::Other | History::Unknown => History::Unknown,
+    })
 }
 
 /// A task stopped the member while its data had every backed-up write.
@@ -98,9 +106,9 @@ pub fn compare_at_start<E>(
 
 /// Returns whether a task that failed can explain why the selected timeline is ahead of the data.
 ///
-/// The seed stores the uncommitted end of its WAL and the restored snapshot before it replaces any data. No client has seen
-/// either, so the members must start without them, however often they restart. The explanation ends with the next snapshot:
-/// if the store is ahead after that, the volumes were set back.
+/// The member that executes the task stores the uncommitted end of its WAL and the restored snapshot before it replaces any
+/// data. No client has seen either, so the members must start without them, however often they restart. The explanation ends
+/// with the next snapshot: if the store is ahead after that, the volumes were set back.
 fn is_left_by_failed_task(listing: &Listing, local: &LocalHistory, hold: TaskHold) -> bool {
     if let TaskHold::Ended(ended) = hold {
         let mut snapshots = listing.snapshots().iter();
@@ -110,7 +118,103 @@ fn is_left_by_failed_task(listing: &Listing, local: &LocalHistory, hold: TaskHol
     }
 
     let timeline = listing.timeline();
-    timeline.is_unclaimed() || compare_cluster_ids(timeline, local) == History::Same
+    let is_unused_restore = timeline.is_unclaimed();
+    let is_own_timeline = compare_cluster_ids(timeline, local) == History::Same;
+    is_unused_restore || is_own_timeline
+}
+
+/// What the timeline records alone show about the descent of the selected timeline from the local data.
+enum Ancestry<'a> {
+    /// The content of the snapshots decides. These are the selected timeline and its ancestors, back to the timeline that
+    /// has the database's revision.
+    Plausible(Vec<&'a Timeline>),
+    Unrelated,
+    /// Each side may have writes that the other lacks.
+    Ambiguous,
+}
+
+/// Follows the selected timeline back through its ancestors, and checks that no fork leaves out a local write.
+fn trace_ancestry<'a>(
+    listing: &'a Listing,
+    writer: Option<&str>,
+    local: &LocalHistory,
+) -> Ancestry<'a> {
+    let has_writes_only_in_wal = local.reached != local.database;
+
+    let mut timelines = Vec::new();
+    for timeline in listing.timelines().lineage(listing.timeline().id) {
+        timelines.push(timeline);
+        let has_other_writer = timeline.has_other_writer(writer);
+
+        if starts_at_or_before(timeline, local.database) {
+            // The effect of the WAL is only predicted, so the timeline must then be this cluster's.
+            if has_writes_only_in_wal {
+                if has_other_writer {
+                    return Ancestry::Unrelated;
+                }
+                if compare_cluster_ids(timeline, local) == History::Other {
+                    return Ancestry::Ambiguous;
+                }
+            }
+            return Ancestry::Plausible(timelines);
+        }
+
+        // The timeline starts after the database, so this Etcd must have forked it from all of the local data.
+        if has_other_writer {
+            return Ancestry::Unrelated;
+        }
+        if !inherits_revision(timeline, local.reached) {
+            let is_superseded_by_restore = timeline.bumped_to().is_some();
+            return if is_superseded_by_restore {
+                Ancestry::Ambiguous
+            } else {
+                Ancestry::Unrelated
+            };
+        }
+    }
+
+    // Garbage collection has deleted the parent, but a later full snapshot may still have the data's revision.
+    Ancestry::Plausible(timelines)
+}
+
+/// A timeline starts at its bump, or else after its fork. Without either, it has all revisions from the beginning.
+fn starts_at_or_before(timeline: &Timeline, revision: Revision) -> bool {
+    let after_fork = timeline.fork_revision().map(Revision::next);
+    let first_revision = timeline.bumped_to().or(after_fork);
+    first_revision.is_none_or(|first| first <= revision)
+}
+
+/// Returns whether a timeline took over its parent's writes up to `revision`. A clone has the writes of another cluster.
+fn inherits_revision(timeline: &Timeline, revision: Revision) -> bool {
+    let is_clone = timeline.reason() == Some(Reason::Clone);
+    !is_clone
+        && timeline
+            .fork_revision()
+            .is_some_and(|fork| fork >= revision)
+}
+
+fn compare_cluster_ids(timeline: &Timeline, local: &LocalHistory) -> History {
+    match timeline.cluster().zip(local.cluster) {
+        Some((recorded, own)) if recorded == own.to_string() => History::Same,
+        Some(_) => History::Other,
+        None => History::Unknown,
+    }
+}
+
+/// Compares the database's last revision with each of the `timelines`.
+fn compare_database<E>(
+    listing: &Listing,
+    timelines: &[&Timeline],
+    local: &LocalHistory,
+    read: &mut impl FnMut(&Object, Revision) -> Result<Option<Fingerprint>, E>,
+) -> Result<History, E> {
+    combine_comparisons(timelines.iter().map(|timeline| {
+        let listing = listing.on(timeline.id);
+        if deltas_disagree(&listing, local.database, read)? {
+            return Ok(History::Other);
+        }
+        compare_on_timeline(&listing, local, read)
+    }))
 }
 
 /// Compares the writes that are only in the WAL with the selected timeline, or the nearest ancestor that has them.
@@ -122,79 +226,38 @@ pub(super) fn compare_wal<E>(
     let Some(pending) = local.pending else {
         return Ok(History::Same);
     };
-    let applied = LocalHistory {
+    let with_wal_applied = LocalHistory {
         database: pending.revision,
         fingerprint: Some(pending),
         ..*local
     };
+
     for timeline in listing.timelines().lineage(listing.timeline().id) {
-        let found = compare_on_timeline(&listing.on(timeline.id), &applied, read)?;
-        if found != History::Unknown {
-            return Ok(found);
+        let history = compare_on_timeline(&listing.on(timeline.id), &with_wal_applied, read)?;
+        if history != History::Unknown {
+            return Ok(history);
         }
     }
     Ok(History::Unknown)
 }
 
-/// Returns the selected timeline and its ancestors, back to the timeline that has the data's revision. Fails with the
-/// result if the records alone decide it.
-fn path_to_data<'a>(
-    listing: &'a Listing,
-    writer: Option<&str>,
-    local: &LocalHistory,
-) -> Result<Vec<&'a Timeline>, History> {
-    let mut path = Vec::new();
-    for timeline in listing.timelines().lineage(listing.timeline().id) {
-        path.push(timeline);
-        let fork = timeline.fork_revision();
-        let has_data = timeline.bumped_to().or(fork.map(Revision::next)) <= Some(local.database);
-        if has_data && local.reached == local.database {
-            return Ok(path);
-        }
-        if timeline.has_other_writer(writer) {
-            return Err(History::Other);
-        }
-        if has_data {
-            // The effect of the WAL is only predicted, so the timeline must be this cluster's.
-            return match compare_cluster_ids(timeline, local) {
-                History::Other => Err(History::Unknown),
-                History::Same | History::Unknown => Ok(path),
-            };
-        }
-        if fork < Some(local.reached) || timeline.reason() == Some(Reason::Clone) {
-            // A restore has superseded the data, and each side may have writes that the other lacks.
-            let is_superseded = timeline.bumped_to().is_some();
-            return Err(if is_superseded {
-                History::Unknown
-            } else {
-                History::Other
-            });
-        }
-    }
-    // Garbage collection has deleted the parent, but a later full snapshot may still have the data's revision.
-    Ok(path)
-}
-
-fn compare_cluster_ids(timeline: &Timeline, local: &LocalHistory) -> History {
-    match timeline.cluster().zip(local.cluster) {
-        Some((recorded, own)) if recorded == own.to_string() => History::Same,
-        Some(_) => History::Other,
-        None => History::Unknown,
-    }
-}
-
-/// Returns whether two clusters wrote deltas that follow the data or the newest full snapshot.
+/// Returns whether two clusters wrote deltas that follow the data or the newest full snapshot. A restore could then mix
+/// their writes, even if the data's own revision matches.
 fn deltas_disagree<E>(
     listing: &Listing,
     database: Revision,
     read: &mut impl FnMut(&Object, Revision) -> Result<Option<Fingerprint>, E>,
 ) -> Result<bool, E> {
-    let base = listing.bases().next().map(|it| it.key.name.last());
-    for (delta, covering) in listing.overlaps() {
-        let at = delta.key.name.last();
-        if (at >= database || Some(at) > base)
-            && let Some(events) = read(delta, at)?
-            && events.compare(read(covering, at)?) == History::Other
+    let newest_full = listing.bases().next().map(|full| full.key.name.last());
+
+    for (delta, overlapping_delta) in listing.overlaps() {
+        let common_revision = delta.key.name.last();
+        let follows_data = common_revision >= database;
+        let would_be_replayed = newest_full.is_none_or(|full| common_revision > full);
+
+        if (follows_data || would_be_replayed)
+            && let Some(fingerprint) = read(delta, common_revision)?
+            && fingerprint.compare(read(overlapping_delta, common_revision)?) == History::Other
         {
             return Ok(true);
         }
@@ -202,38 +265,64 @@ fn deltas_disagree<E>(
     Ok(false)
 }
 
+/// Compares the database's last revision with the snapshots of the one timeline that `listing` has selected.
 fn compare_on_timeline<E>(
     listing: &Listing,
     local: &LocalHistory,
     read: &mut impl FnMut(&Object, Revision) -> Result<Option<Fingerprint>, E>,
 ) -> Result<History, E> {
-    let (timeline, at) = (listing.timeline(), local.database);
-    let fingerprint = match (timeline.bumped_to(), local.fingerprint) {
-        // A bump has no events, and compacts all earlier ones.
-        (Some(bump), _) if at == bump => return Ok(compare_cluster_ids(timeline, local)),
-        (Some(bump), _) if at < bump => return Ok(History::Unknown),
-        (_, Some(fingerprint)) => fingerprint,
-        (_, None) if at == Revision::FIRST => return Ok(History::Same),
-        (_, None) => return Ok(History::Unknown),
+    let timeline = listing.timeline();
+    let revision = local.database;
+
+    // A bump has no events, and compacts all earlier ones. Only the cluster ID identifies data that ends at the bump.
+    match timeline.bumped_to() {
+        Some(bump) if revision == bump => return Ok(compare_cluster_ids(timeline, local)),
+        Some(bump) if revision < bump => return Ok(History::Unknown),
+        Some(_) | None => {}
+    }
+
+    let fingerprint = match local.fingerprint {
+        Some(fingerprint) => fingerprint,
+        // Every history starts with an empty database.
+        None if revision == Revision::FIRST => return Ok(History::Same),
+        None => return Ok(History::Unknown),
     };
-    let base = listing.bases().find(|it| it.readable());
-    let nearest = object_covering(listing, at);
-    let has_revision = |it: &&Object| {
-        let is_read = match it.key.name.kind() {
-            Kind::Delta { start } => start <= at,
-            Kind::Full => [base, nearest].contains(&Some(*it)),
-        };
-        is_read && it.readable() && at <= it.key.name.last()
-    };
-    let mut found = History::Unknown;
-    for object in listing.snapshots().iter().filter(has_revision) {
-        match fingerprint.compare(read(object, at)?) {
+
+    combine_comparisons(snapshots_to_compare(listing, revision).map(|snapshot| {
+        let backed_up = read(snapshot, revision)?;
+        Ok(fingerprint.compare(backed_up))
+    }))
+}
+
+/// Returns every delta that contains `revision`, and at most two full snapshots that reach it: the one from which a restore
+/// would start, and the earliest one if no delta has the revision.
+fn snapshots_to_compare(listing: &Listing, revision: Revision) -> impl Iterator<Item = &Object> {
+    let restore_base = listing.bases().find(|full| full.readable());
+    let nearest = object_covering(listing, revision);
+
+    listing
+        .snapshots()
+        .iter()
+        .filter(move |snapshot| snapshot.readable() && revision <= snapshot.key.name.last())
+        .filter(move |&snapshot| match snapshot.key.name.kind() {
+            Kind::Delta { start } => start <= revision,
+            Kind::Full => Some(snapshot) == restore_base || Some(snapshot) == nearest,
+        })
+}
+
+/// One contradiction outweighs any number of matches, and ends the reading. Without a contradiction, one match suffices.
+fn combine_comparisons<E>(
+    comparisons: impl Iterator<Item = Result<History, E>>,
+) -> Result<History, E> {
+    let mut combined = History::Unknown;
+    for comparison in comparisons {
+        match comparison? {
             History::Other => return Ok(History::Other),
-            History::Same => found = History::Same,
+            History::Same => combined = History::Same,
             History::Unknown => {}
         }
     }
-    Ok(found)
+    Ok(combined)
 }
 
 #[cfg(test)]

@@ -1,4 +1,8 @@
 //! Recognizes an etcd that runs on data which a recovery has replaced.
+//!
+//! A member with data starts even if its Lease is unreadable, so it can miss the order to join the recovered cluster. A
+//! majority of such members would be a second cluster. The order stays in the Lease, so the sidecar stops etcd once it reads
+//! the Lease again, and the operator deletes the pod if the sidecar does not.
 
 use serde_json::Value;
 
@@ -12,8 +16,13 @@ pub const MARKER: &str = "member/fenced";
 pub fn unfollowed_order(lease: &Value) -> Option<Order> {
     let instruction = Instruction::of(lease).ok()??;
     let is_done = Report::of(lease)
-        .is_some_and(|it| it.answers(&instruction) && it.course == OrderProgress::Done);
-    (!is_done).then_some(instruction.order)
+        .is_some_and(|report| report.answers(&instruction) && report.course == OrderProgress::Done);
+
+    if is_done {
+        None
+    } else {
+        Some(instruction.order)
+    }
 }
 
 #[cfg(test)]

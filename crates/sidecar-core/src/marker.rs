@@ -61,30 +61,35 @@ pub struct ExitRecord {
 /// 0.
 const GRACEFUL_SIGNALS: [i32; 2] = [2, 15];
 
-/// Classifies an exit. `asked` is the signal that requested the shutdown, and `ready` whether etcd was ever ready.
-pub fn exit_record(end: End, asked: Option<Signal>, ready: bool) -> ExitRecord {
-    let is_clean = match end {
+/// Classifies an exit. `stop_request` is the signal that requested the shutdown, and `was_ready` whether etcd was ever ready.
+pub fn exit_record(exit: End, stop_request: Option<Signal>, was_ready: bool) -> ExitRecord {
+    let is_graceful = match exit {
         End::Code(code) => code == 0,
         End::Signal(signal) => GRACEFUL_SIGNALS.contains(&signal),
     };
-    match (asked, end) {
-        (Some(signal), _) if is_clean => ExitRecord {
-            marker: ready.then_some(signal),
+
+    match stop_request {
+        Some(signal) if is_graceful => ExitRecord {
+            // An etcd that was never ready has not shown that its data is usable.
+            marker: was_ready.then_some(signal),
             code: 0,
         },
-        (_, End::Code(code)) => ExitRecord {
+        Some(_) | None => ExitRecord {
             marker: None,
-            // An exit that was not requested is a failure, even with code 0.
-            code: u8::try_from(code)
-                .ok()
-                .filter(|code| *code != 0)
-                .unwrap_or(1),
-        },
-        (_, End::Signal(signal)) => ExitRecord {
-            marker: None,
-            code: u8::try_from(signal.saturating_add(128)).unwrap_or(1),
+            code: failure_code(exit),
         },
     }
+}
+
+fn failure_code(exit: End) -> u8 {
+    let code = match exit {
+        // An exit that was not requested is a failure, even with code 0.
+        End::Code(0) => 1,
+        End::Code(code) => code,
+        // Shells and container runtimes report a signal in the same way.
+        End::Signal(signal) => signal.saturating_add(128),
+    };
+    u8::try_from(code).unwrap_or(1)
 }
 
 #[cfg(test)]

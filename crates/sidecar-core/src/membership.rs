@@ -1,10 +1,12 @@
 //! Derives a member's status from the cluster's member list.
+//!
+//! [`crate::discovery`] selects the list, and refines the status with the cluster ID in the local data.
 
 use std::collections::BTreeSet;
 
 use druid_upgrade::etcd::member::{MemberId, MemberName};
 
-/// This member's status in the member list of the running cluster.
+/// This member's status in the member list of the running cluster. The variant names appear in the sidecar's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cluster {
     /// The member list has not been requested yet.
@@ -25,7 +27,7 @@ pub enum Cluster {
     OtherData,
     /// The member is listed as a learner with different peer URLs.
     Elsewhere,
-    /// No other member responds.
+    /// No other member responds with a trusted member list that a quorum has confirmed.
     Silent,
 }
 
@@ -44,7 +46,7 @@ pub struct Listed {
 /// The observed state of the other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerState {
-    /// No other member responds.
+    /// No other member responds with a trusted member list that a quorum has confirmed.
     Silent,
     /// The member list that the cluster agrees on.
     List(Vec<Listed>),
@@ -63,10 +65,12 @@ impl Listed {
 
     /// Returns the entry's peer URL that differs from `url` at most in its scheme.
     pub fn peer_url_at(&self, url: &str) -> Option<&String> {
-        let address = |url: &str| url.split_once("://").map(|it| it.1.to_owned());
-        let mut all = self.peer_urls.iter();
-        let same = all.clone().find(|it| *it == url);
-        same.or_else(|| all.find(|it| address(it) == address(url)))
+        let exact = self.peer_urls.iter().find(|listed| *listed == url);
+        let same_address = self
+            .peer_urls
+            .iter()
+            .find(|listed| without_scheme(listed) == without_scheme(url));
+        exact.or(same_address)
     }
 
     /// Returns whether the entry has exactly these peer URLs.
@@ -76,27 +80,43 @@ impl Listed {
     }
 }
 
-/// Returns the status of a member whose etcd is not running. `answers` is whether a member of the same name responds
-/// nevertheless. `data` is the member ID in the local data, if any.
-///
-/// An initial member that starts late is listed by name before it has ever run.
+fn without_scheme(url: &str) -> Option<&str> {
+    let (_scheme, address) = url.split_once("://")?;
+    Some(address)
+}
+
+/// Returns the status of a member whose etcd is not running. `is_name_taken` is whether a member of the same name responds
+/// nevertheless. `id_in_data` is the member ID in the local data, if any.
 pub fn member_status(
-    seen: &PeerState,
+    peers: &PeerState,
     name: &MemberName,
     peer_urls: &[String],
-    answers: bool,
-    data: Option<MemberId>,
+    is_name_taken: bool,
+    id_in_data: Option<MemberId>,
 ) -> Cluster {
-    match seen {
-        PeerState::List(_) if answers => Cluster::Taken,
-        PeerState::Silent => Cluster::Silent,
-        PeerState::List(members) => match members.iter().find(|it| it.is(name, peer_urls)) {
-            None => Cluster::NotListed,
-            Some(member) if data.is_some_and(|it| it != member.id) => Cluster::OtherData,
-            Some(member) if member.learner && !member.is_at(peer_urls) => Cluster::Elsewhere,
-            Some(member) if !member.client_urls.is_empty() => Cluster::Listed,
-            Some(_) => Cluster::Added,
-        },
+    let PeerState::List(members) = peers else {
+        return Cluster::Silent;
+    };
+    if is_name_taken {
+        return Cluster::Taken;
+    }
+
+    let Some(entry) = members.iter().find(|member| member.is(name, peer_urls)) else {
+        return Cluster::NotListed;
+    };
+    if id_in_data.is_some_and(|id| id != entry.id) {
+        return Cluster::OtherData;
+    }
+    if entry.learner && !entry.is_at(peer_urls) {
+        return Cluster::Elsewhere;
+    }
+
+    // The name does not show whether the member has run: an initial member that starts late is already listed by name.
+    let has_run = !entry.client_urls.is_empty();
+    if has_run {
+        Cluster::Listed
+    } else {
+        Cluster::Added
     }
 }
 

@@ -32,14 +32,16 @@ impl PeerData {
     /// A sidecar may be old, untrusted or blocked by a network policy. A peer whose etcd runs then counts as current,
     /// because it has passed this check or does not have it. Waiting for any other peer costs no availability.
     pub fn of(member: &MemberName, answer: &PeerAnswer, etcd_runs: bool) -> Self {
-        let reaches = match answer {
-            PeerAnswer::History(it) if it.member == *member => it.reaches,
+        let reaches_store = match answer {
+            PeerAnswer::History(history) if history.member == *member => history.reaches,
             PeerAnswer::History(_) | PeerAnswer::CannotSay | PeerAnswer::Nothing(_) => None,
         };
-        match (reaches, etcd_runs) {
-            (Some(true), _) | (None, true) => Self::Current,
-            (Some(false), _) => Self::Behind,
-            (None, false) => Self::Unknown,
+
+        match reaches_store {
+            Some(true) => Self::Current,
+            Some(false) => Self::Behind,
+            None if etcd_runs => Self::Current,
+            None => Self::Unknown,
         }
     }
 }
@@ -47,8 +49,15 @@ impl PeerData {
 /// Returns whether a member that is behind the store merely lags, given all its peers. A majority that is behind could
 /// elect a leader without the current peer.
 pub fn only_lags(peers: &[PeerData]) -> bool {
-    let behind = 1 + peers.iter().filter(|it| **it == PeerData::Behind).count();
-    peers.contains(&PeerData::Current) && behind * 2 <= peers.len() + 1
+    // Both counts include this member.
+    let members = 1 + peers.len();
+    let behind = 1 + peers
+        .iter()
+        .filter(|peer| **peer == PeerData::Behind)
+        .count();
+    let is_majority_behind = behind * 2 > members;
+
+    peers.contains(&PeerData::Current) && !is_majority_behind
 }
 
 #[cfg(test)]

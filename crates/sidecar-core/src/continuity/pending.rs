@@ -3,7 +3,8 @@
 //! The result is only compared, never stored. A request that etcd rejects (for a missing lease, a permission or the
 //! quota) counts as applied. The backups then differ from the prediction, so the user chooses between them and the data.
 
-use std::cmp::Ordering;
+mod proto;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use druid_backup_core::delta::{Change, Event};
@@ -13,6 +14,11 @@ use druid_etcd_format::bolt::{ReadAt, Reader, WalkError};
 use druid_etcd_format::mvcc::wire::{Field, Fields};
 use druid_etcd_format::mvcc::{KeyValue, RowKey, WireError, bucket};
 use jiff::Timestamp;
+
+use proto::{
+    compare, compare_result, compare_target, delete_range, lease_revoke, put, raft_request,
+    request_op, txn,
+};
 
 /// Limits the recursion into nested transactions.
 const MAX_DEPTH: u8 = 64;
@@ -24,22 +30,28 @@ pub fn last_revision<S: ReadAt>(
     requests: &[&[u8]],
 ) -> Result<Option<Fingerprint>, WalkError<S::Error, WireError>> {
     let mut used = UsedKeys::default();
-    let requests = requests.iter().map(|it| used.parse(it, 0));
     let requests = requests
+        .iter()
+        .map(|request| used.parse(request, 0))
         .collect::<Result<Vec<_>, _>>()
         .map_err(WalkError::Visit)?;
-    let mut keys = database
-        .map(|it| used.load(it))
-        .transpose()?
-        .unwrap_or_default();
+
+    let mut keys = match database {
+        Some(database) => used.load(database)?,
+        None => Keys::new(),
+    };
+
     let mut last = None;
     for request in &requests {
         let mut events = LastRevision::default();
         for write in request.writes(&keys) {
             write.apply(&mut keys, revision.next(), &mut events);
         }
+
+        // A request that changes no key creates no revision.
         if let Some(created) = events.fingerprint() {
-            (revision, last) = (created.revision, Some(created));
+            revision = created.revision;
+            last = Some(created);
         }
     }
     Ok(last)
@@ -56,7 +68,7 @@ struct KeyState {
     value: Vec<u8>,
 }
 
-/// A message of etcd's `rpc.proto` or `raft_internal.proto`, whose field numbers this module uses.
+/// A protobuf message. [`proto`] has the field numbers.
 struct Message<'a>(Vec<Field<'a>>);
 
 impl<'a> Message<'a> {
@@ -74,6 +86,14 @@ impl<'a> Message<'a> {
             .filter_map(|it| it.bytes().ok())
     }
 
+    fn nested(&self, number: u64) -> Result<Option<Self>, WireError> {
+        self.all(number).next().map(Self::parse).transpose()
+    }
+
+    fn is_true(&self, number: u64) -> bool {
+        self.integer(number) != 0
+    }
+
     fn bytes(&self, number: u64) -> &'a [u8] {
         self.all(number).next().unwrap_or_default()
     }
@@ -86,7 +106,7 @@ impl<'a> Message<'a> {
 
 #[derive(Clone, Copy)]
 enum Selector<'a> {
-    /// A key and etcd's `range_end`.
+    /// A key and etcd's `range_end`, which is empty for a single key, and a zero byte for all following keys.
     Range(&'a [u8], &'a [u8]),
     Lease(i64),
 }
@@ -105,7 +125,7 @@ impl Selector<'_> {
             return keys.get_key_value(only).into_iter().collect();
         }
         keys.iter()
-            .filter(|(key, it)| self.matches(key, it.lease))
+            .filter(|(key, state)| self.matches(key, state.lease))
             .collect()
     }
 }
@@ -130,7 +150,11 @@ enum Write<'a> {
     Delete(Selector<'a>),
 }
 
-struct Compare<'a>(Selector<'a>, Message<'a>);
+/// A condition of a transaction.
+struct Compare<'a> {
+    range: Selector<'a>,
+    message: Message<'a>,
+}
 
 /// What the requests read or write. Nothing else is loaded from the database.
 #[derive(Default)]
@@ -153,46 +177,78 @@ impl<'a> UsedKeys<'a> {
     /// Parses an `InternalRaftRequest` at depth 0, and a `RequestOp` below it.
     fn parse(&mut self, request: &'a [u8], depth: u8) -> Result<Request<'a>, WireError> {
         let request = Message::parse(request)?;
-        let nested = |number| request.all(number).next().map(Message::parse).transpose();
-        let [put, delete, txn] = if depth == 0 { [4, 5, 6] } else { [2, 3, 4] };
-        if depth > MAX_DEPTH {
-            return Err(WireError::Field { field: txn });
-        }
-        Ok(if let Some(put) = nested(put)? {
-            let key = put.bytes(1);
-            let value = (put.integer(5) == 0).then(|| put.bytes(2));
-            let lease = (put.integer(6) == 0).then(|| put.integer(3));
-            self.single.insert(key);
-            self.needs_values |= value.is_none();
-            Request::Write(Write::Put { key, value, lease })
-        } else if let Some(delete) = nested(delete)? {
-            let range = Selector::Range(delete.bytes(1), delete.bytes(2));
-            Request::Write(Write::Delete(self.add(range)))
-        } else if let Some(revoke) = nested(9)? {
-            Request::Write(Write::Delete(self.add(Selector::Lease(revoke.integer(1)))))
-        } else if let Some(txn) = nested(txn)? {
-            let mut compares = Vec::new();
-            for compare in txn.all(1) {
-                let compare = Message::parse(compare)?;
-                self.needs_values |= compare.integer(2) == Compare::VALUE;
-                let range = Selector::Range(compare.bytes(3), compare.bytes(64));
-                compares.push(Compare(self.add(range), compare));
-            }
-            let mut branch = |number| -> Result<_, _> {
-                txn.all(number)
-                    .map(|it| self.parse(it, depth + 1))
-                    .collect()
-            };
-            Request::Txn {
-                compares,
-                success: branch(2)?,
-                failure: branch(3)?,
-            }
+        let [put_field, delete_field, txn_field] = if depth == 0 {
+            [
+                raft_request::PUT,
+                raft_request::DELETE_RANGE,
+                raft_request::TXN,
+            ]
         } else {
-            Request::Read
+            [request_op::PUT, request_op::DELETE_RANGE, request_op::TXN]
+        };
+        if depth > MAX_DEPTH {
+            return Err(WireError::Field { field: txn_field });
+        }
+
+        if let Some(put) = request.nested(put_field)? {
+            Ok(Request::Write(self.parse_put(&put)))
+        } else if let Some(delete) = request.nested(delete_field)? {
+            let range = Selector::Range(
+                delete.bytes(delete_range::KEY),
+                delete.bytes(delete_range::RANGE_END),
+            );
+            Ok(Request::Write(Write::Delete(self.add(range))))
+        } else if let Some(revoke) = request.nested(raft_request::LEASE_REVOKE)? {
+            let attached_keys = Selector::Lease(revoke.integer(lease_revoke::ID));
+            Ok(Request::Write(Write::Delete(self.add(attached_keys))))
+        } else if let Some(txn) = request.nested(txn_field)? {
+            self.parse_txn(&txn, depth)
+        } else {
+            Ok(Request::Read)
+        }
+    }
+
+    fn parse_put(&mut self, request: &Message<'a>) -> Write<'a> {
+        let key = request.bytes(put::KEY);
+        let sets_value = !request.is_true(put::IGNORE_VALUE);
+        let sets_lease = !request.is_true(put::IGNORE_LEASE);
+
+        self.single.insert(key);
+        self.needs_values |= !sets_value;
+
+        Write::Put {
+            key,
+            value: sets_value.then(|| request.bytes(put::VALUE)),
+            lease: sets_lease.then(|| request.integer(put::LEASE)),
+        }
+    }
+
+    fn parse_txn(&mut self, request: &Message<'a>, depth: u8) -> Result<Request<'a>, WireError> {
+        let mut compares = Vec::new();
+        for encoded in request.all(txn::COMPARE) {
+            let message = Message::parse(encoded)?;
+            self.needs_values |= message.integer(compare::TARGET) == compare_target::VALUE;
+            let range = self.add(Selector::Range(
+                message.bytes(compare::KEY),
+                message.bytes(compare::RANGE_END),
+            ));
+            compares.push(Compare { range, message });
+        }
+
+        let mut parse_branch = |field| -> Result<_, _> {
+            request
+                .all(field)
+                .map(|operation| self.parse(operation, depth + 1))
+                .collect()
+        };
+        Ok(Request::Txn {
+            compares,
+            success: parse_branch(txn::SUCCESS)?,
+            failure: parse_branch(txn::FAILURE)?,
         })
     }
 
+    /// Reads the current state of the used keys. The rows are ordered by revision, so the last row of a key wins.
     fn load<S: ReadAt>(&self, database: S) -> Result<Keys, WalkError<S::Error, WireError>> {
         let mut keys = Keys::new();
         Reader::open(database)?.rows(bucket::KEY, |row| {
@@ -201,7 +257,8 @@ impl<'a> UsedKeys<'a> {
                 || self
                     .groups
                     .iter()
-                    .any(|it| it.matches(found.key, found.lease));
+                    .any(|group| group.matches(found.key, found.lease));
+
             if is_used && !RowKey::parse(row.key).is_some_and(RowKey::is_tombstone) {
                 let value = if self.needs_values { found.value } else { &[] };
                 let state = KeyState {
@@ -241,27 +298,32 @@ impl Request<'_> {
 }
 
 impl Compare<'_> {
-    const VALUE: i64 = 3;
-
     fn holds(&self, keys: &Keys) -> bool {
-        let Self(range, compare) = self;
-        let (operator, target) = (compare.integer(1), compare.integer(2));
-        let holds_for = |key: &KeyState| {
-            let order = match target {
-                0 => key.version.cmp(&compare.integer(4)),
-                1 => key.created.cmp(&compare.integer(5)),
-                2 => key.modified.cmp(&compare.integer(6)),
-                Self::VALUE => key.value.as_slice().cmp(compare.bytes(7)),
-                _ => key.lease.cmp(&compare.integer(8)),
-            };
-            matches!(
-                (operator, order),
-                (0, Ordering::Equal) | (1 | 3, Ordering::Greater) | (2 | 3, Ordering::Less)
-            )
+        let selected = self.range.select(keys);
+        if selected.is_empty() {
+            // In etcd, a missing key fails every comparison of its value, and its other fields count as zero.
+            let compares_value = self.message.integer(compare::TARGET) == compare_target::VALUE;
+            return !compares_value && self.holds_for(&KeyState::default());
+        }
+        selected.iter().all(|(_, state)| self.holds_for(state))
+    }
+
+    fn holds_for(&self, key: &KeyState) -> bool {
+        let message = &self.message;
+        let order = match message.integer(compare::TARGET) {
+            compare_target::VERSION => key.version.cmp(&message.integer(compare::VERSION)),
+            compare_target::CREATE => key.created.cmp(&message.integer(compare::CREATE_REVISION)),
+            compare_target::MOD => key.modified.cmp(&message.integer(compare::MOD_REVISION)),
+            compare_target::VALUE => key.value.as_slice().cmp(message.bytes(compare::VALUE)),
+            _ => key.lease.cmp(&message.integer(compare::LEASE)),
         };
-        match range.select(keys).as_slice() {
-            [] => target != Self::VALUE && holds_for(&KeyState::default()),
-            found => found.iter().all(|(_, it)| holds_for(it)),
+
+        match message.integer(compare::RESULT) {
+            compare_result::EQUAL => order.is_eq(),
+            compare_result::GREATER => order.is_gt(),
+            compare_result::LESS => order.is_lt(),
+            compare_result::NOT_EQUAL => order.is_ne(),
+            _ => false,
         }
     }
 }
@@ -278,6 +340,7 @@ impl Write<'_> {
                 is_late: true,
             });
         };
+
         match *self {
             Self::Put { key, value, lease } => {
                 let state = keys.entry(key.to_vec()).or_default();
@@ -299,7 +362,10 @@ impl Write<'_> {
                 push(key, change);
             }
             Self::Delete(selector) => {
-                let selected = selector.select(keys).into_iter().map(|it| it.0.clone());
+                let selected = selector
+                    .select(keys)
+                    .into_iter()
+                    .map(|(key, _)| key.clone());
                 for key in selected.collect::<Vec<_>>() {
                     keys.remove(&key);
                     push(&key, Change::Delete);
