@@ -16,6 +16,7 @@ use crate::upgrade_summary::StatusPhase;
 /// An entry is renewed after half of this time. The other half outlasts any request that its holder has in flight.
 const TTL: SignedDuration = SignedDuration::from_mins(2);
 
+/// The stored claims. The field names are a stored format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Grants {
@@ -32,6 +33,22 @@ struct Entry {
     #[serde(flatten)]
     claim: Claim,
     until: Timestamp,
+}
+
+impl Entry {
+    fn has_expired(&self, now: Timestamp) -> bool {
+        now >= self.until
+    }
+
+    fn is_due_for_renewal(&self, now: Timestamp) -> bool {
+        self.has_expired(later(now, TTL / 2))
+    }
+
+    /// Returns whether the entry already stands for `claim`. Urgency matters only while a claim waits.
+    fn represents(&self, claim: &Claim) -> bool {
+        let is_same_work = self.claim.activity == claim.activity && self.claim.task == claim.task;
+        is_same_work && (claim.is_running || self.claim.is_urgent == claim.is_urgent)
+    }
 }
 
 impl Grants {
@@ -52,65 +69,79 @@ impl Grants {
 
     /// Returns whether the Etcd controller is restarting, removing or adding members.
     pub fn is_held_by_controller(&self) -> bool {
-        self.holder().is_some_and(|it| it.task.is_none())
+        self.holder().is_some_and(|holder| !holder.is_task())
     }
 
+    /// Returns whether the Etcd controller has published a request for this activity, which may have expired.
     pub fn is_waiting(&self, activity: Activity) -> bool {
         self.waiting.iter().any(|it| it.claim.activity == activity)
     }
 
     /// Returns the Etcd controller's grant, if it has expired.
     pub fn expired(&self, now: Timestamp) -> Option<&Claim> {
-        let held = self.holder.as_ref()?;
-        (held.claim.task.is_none() && now >= held.until).then_some(&held.claim)
+        let holder = self.holder.as_ref()?;
+        if holder.claim.is_task() {
+            return None;
+        }
+        holder.has_expired(now).then_some(&holder.claim)
     }
 
     /// Returns the grants of an operator that stored none. An update that was restarting members gets an expired grant.
     pub(crate) fn migrated(upgrade: Option<&UpgradeStatus>) -> Self {
-        let phase = upgrade.and_then(|it| StatusPhase::read(it.phase.as_deref()?));
-        let until = Timestamp::UNIX_EPOCH;
-        let claim = Claim {
-            is_running: true,
-            ..Claim::request(Activity::Update, until)
+        let phase = upgrade.and_then(|status| StatusPhase::read(status.phase.as_deref()?));
+        let was_restarting_members =
+            matches!(phase, Some(StatusPhase::Rolling | StatusPhase::PuttingBack));
+        if !was_restarting_members {
+            return Self::default();
+        }
+
+        let expired_grant = Entry {
+            claim: Claim {
+                is_running: true,
+                ..Claim::request(Activity::Update, Timestamp::UNIX_EPOCH)
+            },
+            until: Timestamp::UNIX_EPOCH,
         };
         Self {
-            holder: matches!(phase, Some(StatusPhase::Rolling | StatusPhase::PuttingBack))
-                .then(|| Box::new(Entry { claim, until })),
+            holder: Some(Box::new(expired_grant)),
             waiting: None,
         }
     }
 
-    pub(super) fn of_controller(&self, now: Timestamp) -> impl Iterator<Item = &Claim> {
+    /// Returns the Etcd controller's grant and its published request, unless they have expired.
+    pub(super) fn controller_claims(&self, now: Timestamp) -> impl Iterator<Item = &Claim> {
         let entries = self.holder.iter().chain(&self.waiting);
         entries
-            .filter(move |it| it.claim.task.is_none() && now < it.until)
-            .map(|it| &it.claim)
+            .filter(move |entry| !entry.claim.is_task() && !entry.has_expired(now))
+            .map(|entry| &entry.claim)
     }
 
     pub(super) fn is_granted_to(&self, task: &Claim, now: Timestamp) -> bool {
-        let is_valid = |it: &Entry| it.claim.task == task.task && now < it.until;
-        task.task.is_some() && self.holder.as_deref().is_some_and(is_valid)
+        self.holder
+            .as_ref()
+            .is_some_and(|holder| holder.claim.is_same_task(task) && !holder.has_expired(now))
     }
 
-    /// Returns the Etcd controller's request. A request that is already waiting keeps its start time.
+    /// Returns the Etcd controller's request. A request that is already waiting keeps its start time, so it can become late.
     pub fn request(&self, activity: Activity, is_urgent: bool, now: Timestamp) -> Claim {
-        let earlier = self.of_controller(now).find(|it| it.activity == activity);
+        let stored = self
+            .controller_claims(now)
+            .find(|claim| claim.activity == activity);
+        let since = stored.map_or(now, |claim| claim.since);
+
         Claim {
             is_urgent,
-            ..Claim::request(activity, earlier.map_or(now, |it| it.since))
+            ..Claim::request(activity, since)
         }
     }
 
     /// Records or renews a grant.
-    pub fn hold(&mut self, Grant(claim): &Grant, now: Timestamp) {
-        renew(
-            &mut self.holder,
-            Claim {
-                is_running: true,
-                ..claim.clone()
-            },
-            now,
-        );
+    pub fn hold(&mut self, grant: &Grant, now: Timestamp) {
+        let running = Claim {
+            is_running: true,
+            ..grant.claim().clone()
+        };
+        renew(&mut self.holder, running, now);
     }
 
     pub fn release(&mut self) {
@@ -119,11 +150,22 @@ impl Grants {
 
     /// Releases the grant of a task that has ended, or has not started in time.
     pub fn release_if_ended(&mut self, tasks: &[Claim], now: Timestamp) {
-        self.holder.take_if(|held| {
-            let is_active =
-                |it: &Claim| it.task == held.claim.task && (it.is_running || now < held.until);
-            held.claim.task.is_some() && !tasks.iter().any(is_active)
-        });
+        let Some(holder) = &self.holder else {
+            return;
+        };
+        if !holder.claim.is_task() {
+            return;
+        }
+
+        // A task stores its grant before its status shows that it runs. A task that has ended has no claim.
+        let may_still_start = !holder.has_expired(now);
+        let is_in_use = tasks
+            .iter()
+            .filter(|task| task.is_same_task(&holder.claim))
+            .any(|task| task.is_running || may_still_start);
+        if !is_in_use {
+            self.release();
+        }
     }
 
     /// Publishes or withdraws the request that precedes the waiting tasks.
@@ -137,17 +179,15 @@ impl Grants {
 
 /// Leaves a recent entry unchanged, so that most steps need no write.
 fn renew(entry: &mut Option<Box<Entry>>, claim: Claim, now: Timestamp) {
-    let is_recent = |it: &Entry| {
-        (it.claim.activity, &it.claim.task) == (claim.activity, &claim.task)
-            && (claim.is_running || it.claim.is_urgent == claim.is_urgent)
-            && later(now, TTL / 2) < it.until
-    };
-    if !entry.as_deref().is_some_and(is_recent) {
-        *entry = Some(Box::new(Entry {
-            claim,
-            until: later(now, TTL),
-        }));
+    if let Some(stored) = entry
+        && stored.represents(&claim)
+        && !stored.is_due_for_renewal(now)
+    {
+        return;
     }
+
+    let until = later(now, TTL);
+    *entry = Some(Box::new(Entry { claim, until }));
 }
 
 /// Returns whether a rolling update keeps its grant after this step. It releases the grant when it depends on the user
@@ -162,7 +202,8 @@ pub fn update_keeps_grant(step: &Step) -> bool {
                     | WaitReason::SnapshotQueued { .. }
                     | WaitReason::SnapshotTaking(_)
             );
-            !wait.overdue && !wait.why.is_requested_pause() && !awaits_task
+            let awaits_user = wait.overdue || wait.why.is_requested_pause();
+            !awaits_user && !awaits_task
         }
         Step::Done | Step::Refuse(_) | Step::Halt(_) => false,
     }

@@ -1,14 +1,26 @@
 //! The concurrency table. `docs/reference/concurrency.md` is generated from it.
+//!
+//! The table has these properties:
+//! - Tasks run one at a time: no cell between two tasks lets the request run.
+//! - A disruptive task and a disruptive activity of the Etcd controller exclude each other in both directions.
+//! - No two activities interrupt each other.
+//! - Only a late hibernation interrupts a recovery, a replacement or a restore.
 
 use serde::{Deserialize, Serialize};
 
+/// The work that can run on an Etcd. The variants up to [`Self::CaRotation`] can be tasks, and the others belong to the Etcd
+/// controller.
+///
 /// The variant names are a stored format. Their order is the order of the table's rows and columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Activity {
+    /// A recovery from quorum loss.
     Recovery,
+    /// The replacement of one member.
     Replacement,
+    /// A restore of the cluster from its backups.
     Restore,
-    /// Urgent while the database is full.
+    /// A compaction or a defragmentation of etcd. Urgent while the database is full.
     Maintenance,
     /// Urgent if an upgrade, a scale-in or a hibernation waits for it.
     Snapshot,
@@ -27,19 +39,19 @@ pub enum Activity {
     StoppedUpdate,
 }
 
-/// What a request does about a running activity.
+/// What a request does about a running activity. A request waits while it does not meet the condition of its relation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Relation {
     Runs,
     RunsIfUrgent,
-    /// Runs after [`super::WAIT_LIMIT`].
+    /// Runs once the request has waited for [`super::claim::WAIT_LIMIT`].
     RunsLate,
     Waits,
     /// A task is canceled at once and fails, so it must be safe to cancel at any point. The Etcd controller stops
     /// between two reconciles, and resumes later.
     Interrupts,
     InterruptsIfUrgent,
-    /// Interrupts after [`super::WAIT_LIMIT`].
+    /// Interrupts once the request has waited for [`super::claim::WAIT_LIMIT`].
     InterruptsLate,
 }
 
@@ -84,6 +96,7 @@ impl Activity {
         })
     }
 
+    /// Returns whether the activity brings back lost members.
     pub(super) fn is_repair(self) -> bool {
         matches!(self, Self::Recovery | Self::Replacement)
     }

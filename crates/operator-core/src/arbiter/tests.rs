@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use super::claim::WAIT_LIMIT;
+use super::table::Relation;
 use super::*;
 use Activity::*;
 
