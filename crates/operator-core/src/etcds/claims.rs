@@ -1,5 +1,8 @@
 //! Decisions about PVCs: which ones block pods, their warnings, and volume expansion.
+//!
+//! Of these decisions, only [`LeftoverClaim::Unused`] leads to the deletion of a PVC, and no member has ever used that PVC.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use druid_util::quantity::Quantity;
@@ -12,12 +15,12 @@ use crate::status::ClaimWarning;
 
 /// Returns the PVCs of unscheduled pods. An unbound PVC prevents scheduling, so other pods need no check.
 pub fn unscheduled_claims<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> BTreeSet<String> {
-    let specs = pods.into_iter().filter_map(|it| it.spec.as_ref());
-    let waiting = specs.filter(|it| it.node_name.is_none());
-    let volumes = waiting.flat_map(|it| it.volumes.iter().flatten());
-    volumes
-        .filter_map(|it| it.persistent_volume_claim.as_ref())
-        .map(|it| it.claim_name.clone())
+    pods.into_iter()
+        .filter_map(|pod| pod.spec.as_ref())
+        .filter(|spec| spec.node_name.is_none())
+        .flat_map(|spec| spec.volumes.iter().flatten())
+        .filter_map(|volume| volume.persistent_volume_claim.as_ref())
+        .map(|source| source.claim_name.clone())
         .collect()
 }
 
@@ -29,29 +32,36 @@ pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
 /// A PVC that an earlier pod of a new member has bound to a node or zone, which another member may occupy now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeftoverClaim {
-    /// The current scale-out has created the PVC, so no member has ever used it.
+    /// The current scale-out has created the PVC, so no member has ever used it. The operator deletes the PVC and the pod,
+    /// so that the pod can be scheduled elsewhere.
     Unused,
-    /// The PVC is older, and may have data that the retention policy keeps.
+    /// The PVC is older, and may have data that the retention policy keeps. The operator only reports the PVC.
     Retained,
 }
 
 impl LeftoverClaim {
-    /// `pod` is pending, and its member has not started in the scale-out that began at `started`.
-    pub fn of(claim: &PersistentVolumeClaim, pod: &Pod, started: Timestamp) -> Option<Self> {
+    /// Classifies the PVC of a pending `pod`, whose member has not started in the current scale-out. Returns `None` unless
+    /// the PVC is bound and was created for an earlier pod.
+    pub fn of(
+        claim: &PersistentVolumeClaim,
+        pod: &Pod,
+        scale_out_started: Timestamp,
+    ) -> Option<Self> {
         /// The StatefulSet controller creates a PVC just before its first pod.
-        const SAME_SYNC: SignedDuration = SignedDuration::from_secs(5);
-        let created = claim.metadata.creation_timestamp.as_ref()?.0;
-        let lead = pod
-            .metadata
-            .creation_timestamp
-            .as_ref()?
-            .0
-            .duration_since(created);
-        (is_bound(claim) && lead > SAME_SYNC).then_some(if created >= started {
-            Self::Unused
+        const MAX_FIRST_POD_DELAY: SignedDuration = SignedDuration::from_secs(5);
+
+        let claim_created = claim.metadata.creation_timestamp.as_ref()?.0;
+        let pod_created = pod.metadata.creation_timestamp.as_ref()?.0;
+        let had_earlier_pod = pod_created.duration_since(claim_created) > MAX_FIRST_POD_DELAY;
+        if !is_bound(claim) || !had_earlier_pod {
+            return None;
+        }
+
+        if claim_created >= scale_out_started {
+            Some(Self::Unused)
         } else {
-            Self::Retained
-        })
+            Some(Self::Retained)
+        }
     }
 }
 
@@ -78,27 +88,31 @@ pub fn growth(
         return Growth::Unchanged;
     }
 
-    let spec = claim.spec.as_ref();
-    let requests = spec.and_then(|it| it.resources.as_ref()?.requests.as_ref());
-    let has = requests.and_then(|it| it.get("storage")?.0.parse::<Quantity>().ok());
-    let Some(has) = has else {
+    let Some(current) = requested_size(claim) else {
         return Growth::Unchanged;
     };
-    match has.value().cmp(&wanted.value()) {
-        std::cmp::Ordering::Equal => Growth::Unchanged,
-        std::cmp::Ordering::Less if !is_bound(claim) => Growth::AwaitsBinding,
-        std::cmp::Ordering::Less => Growth::Expand(json!({
+
+    match current.value().cmp(&wanted.value()) {
+        Ordering::Equal => Growth::Unchanged,
+        Ordering::Less if !is_bound(claim) => Growth::AwaitsBinding,
+        Ordering::Less => Growth::Expand(json!({
             "metadata": { "resourceVersion": claim.metadata.resource_version },
             "spec": { "resources": { "requests": { "storage": wanted.to_string() } } },
         })),
         // The spec requests no resize, so a PVC that an autoscaler or an administrator has enlarged is no error.
-        std::cmp::Ordering::Greater if initial_bytes == Some(wanted.value()) => Growth::Unchanged,
-        std::cmp::Ordering::Greater => Growth::CannotShrink(SpecError::VolumeSmaller {
+        Ordering::Greater if initial_bytes == Some(wanted.value()) => Growth::Unchanged,
+        Ordering::Greater => Growth::CannotShrink(SpecError::VolumeSmaller {
             claim: claim.metadata.name.clone().unwrap_or_default(),
-            has: has.to_string(),
+            has: current.to_string(),
             wanted: wanted.to_string(),
         }),
     }
+}
+
+fn requested_size(claim: &PersistentVolumeClaim) -> Option<Quantity> {
+    let resources = claim.spec.as_ref()?.resources.as_ref()?;
+    let storage = resources.requests.as_ref()?.get("storage")?;
+    storage.0.parse().ok()
 }
 
 /// Converts a warning Event. Returns `None` for other Events, and for an Event without a timestamp.
@@ -106,11 +120,14 @@ pub fn claim_warning(event: &Event) -> Option<ClaimWarning> {
     if event.type_.as_deref() != Some("Warning") {
         return None;
     }
+
     let source = event.source.as_ref().and_then(|it| it.component.clone());
     let source = source.filter(|it| !it.is_empty());
+
     // The two Event APIs use different fields.
     let first = event.first_timestamp.as_ref().map(|it| it.0);
     let first = first.or_else(|| event.event_time.as_ref().map(|it| it.0));
+
     Some(ClaimWarning {
         source: source
             .or_else(|| event.reporting_component.clone())

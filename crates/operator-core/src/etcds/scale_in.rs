@@ -1,12 +1,33 @@
 //! Decides the next step of a scale-in.
 //!
-//! Members are removed one at a time, and each is removed from etcd before its pod is deleted, so the remaining members
-//! always have a quorum. No progress is stored: [`decide`] derives every step from the observed cluster. The test
-//! module `model` searches all interleavings with pod failures and spec changes.
+//! **A scale-in costs neither the quorum nor the only intact copy of the data.**
 //!
-//! `RULES` lists the preconditions of a removal. The previous spec stays in effect until all surplus members are
-//! removed. A move uses the same decision to remove the members of the source, or the Etcd's own members if the move is
-//! reversed.
+//! # Why the invariant holds
+//!
+//! - Members are removed one at a time, and a voter only if a majority of the other voters is healthy.
+//! - Each member is removed from etcd before its pod is deleted, so a deleted pod never counts toward the quorum. The previous
+//!   spec, and with it every pod, stays in effect until [`decide`] returns [`Step::Done`].
+//! - [`RULES`] lists the preconditions of every removal. They require that the remaining members are healthy, and that all
+//!   responding members have the same data.
+//!
+//! A removal deletes no data. The operator deletes the PVC of a removed member only after its pod is gone, and only if the
+//! retention policy requests that.
+//!
+//! # Races
+//!
+//! *The cluster or the spec changes between two steps, or the operator restarts.* No progress is stored: [`decide`] derives
+//! every step from the observed cluster, and checks all preconditions again. The test module `model` searches all
+//! interleavings with pod failures and spec changes.
+//!
+//! *A removed member restarts before its pod is deleted.* Its sidecar would add it to the cluster again. The operator
+//! therefore marks the member Lease before it executes [`Step::Remove`], and a sidecar with that mark does not join.
+//!
+//! *Another activity stops a member.* The [arbiter](crate::arbiter) makes the scale-in wait for that activity.
+//!
+//! # Moves
+//!
+//! A move transfers a running cluster from one Etcd, the source, to another. It uses the same decision to remove the members
+//! of the source, or the Etcd's own members if the move is reversed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -40,6 +61,29 @@ pub struct ScaleInInputs<'a> {
     pub healthy: RequiredHealth,
 }
 
+impl ScaleInInputs<'_> {
+    /// Returns whether a member may have to be removed. An unnamed member counts, because it could be in `leave`.
+    fn may_be_leaving(&self, member: &Listed) -> bool {
+        is_unnamed(member) || self.leave.contains(&member.name)
+    }
+
+    /// A healthy member runs, responds, votes, has a leader, is ready and has caught up.
+    fn is_healthy(&self, member: &MemberName) -> bool {
+        self.seen.problem(member).is_none()
+    }
+
+    /// Returns whether any responding member reports `member` as the leader.
+    fn is_leader(&self, member: MemberId) -> bool {
+        let mut responses = self.seen.etcd.answers();
+        responses.any(|(_, status)| status.leader == member)
+    }
+
+    fn responds(&self, member: MemberId) -> bool {
+        let mut responses = self.seen.etcd.answers();
+        responses.any(|(_, status)| status.id == member)
+    }
+}
+
 /// How many of the remaining members must be healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequiredHealth {
@@ -52,7 +96,7 @@ pub enum RequiredHealth {
 /// The next step of a scale-in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// No member remains to be removed.
+    /// No member remains to be removed, so the surplus pods may be deleted.
     Done,
     Wait(ScaleInBlocker),
     TakeSnapshot,
@@ -85,41 +129,52 @@ pub fn decide(inputs: &ScaleInInputs<'_>) -> Step {
     if inputs.suspended {
         return Step::Wait(ScaleInBlocker::Suspended);
     }
-    let membership = &inputs.seen.etcd.membership;
-    let is_done = matches!(membership, Answered::Known(listed) if !listed.iter().any(|it| may_be_leaving(inputs, it)));
-    // Deleting the pods of removed members disrupts nothing. An update or maintenance may be waiting for those pods.
-    if is_done
-        && inputs
-            .blocker
-            .is_none_or(|it| !it.activity.rejoins_members())
-    {
+    if is_done(inputs) {
         return Step::Done;
     }
     if let Some(blocker) = inputs.blocker {
-        return Step::Wait(
-            blocker
-                .task
-                .clone()
-                .map_or(ScaleInBlocker::RollingUpdate, ScaleInBlocker::Task),
-        );
+        return Step::Wait(match &blocker.task {
+            Some(task) => ScaleInBlocker::Task(task.clone()),
+            None => ScaleInBlocker::RollingUpdate,
+        });
     }
-    let listed = match membership {
+
+    let listed = match &inputs.seen.etcd.membership {
         Answered::Unknown(why) => return Step::Wait(ScaleInBlocker::MembersUnknown(why.clone())),
         Answered::Known(listed) => listed,
     };
-    let decided = RULES.iter().find_map(|rule| rule(inputs, listed));
-    decided.unwrap_or_else(|| remove_next_member(inputs, listed))
+    for rule in RULES {
+        if let Some(step) = rule(inputs, listed) {
+            return step;
+        }
+    }
+
+    remove_next_member(inputs, listed)
 }
 
-/// Returns whether a member may have to be removed. An unnamed member counts, because it could be in `leave`.
-fn may_be_leaving(inputs: &ScaleInInputs<'_>, member: &Listed) -> bool {
-    member.name.0.is_empty() || inputs.leave.contains(&member.name)
+/// Returns whether all surplus members have left the cluster for good.
+///
+/// Most blockers do not delay this result. Deleting the pods of removed members disrupts nothing, and an update or
+/// maintenance may be waiting for those pods.
+///
+/// A recovery, a replacement and a restore do delay it, because they take members out of the list temporarily. A surplus
+/// member could rejoin just before its pod is deleted, and would then count toward the quorum without running.
+fn is_done(inputs: &ScaleInInputs<'_>) -> bool {
+    let Answered::Known(listed) = &inputs.seen.etcd.membership else {
+        return false;
+    };
+
+    let lists_surplus_member = listed.iter().any(|member| inputs.may_be_leaving(member));
+    let members_may_rejoin = inputs
+        .blocker
+        .is_some_and(|blocker| blocker.activity.rejoins_members());
+    !lists_surplus_member && !members_may_rejoin
 }
 
 /// Waits while a member has no name. etcd learns the name when the member first starts; until then it is unknown
 /// whether the member stays or leaves.
 fn require_named_members(_: &ScaleInInputs<'_>, listed: &[Listed]) -> Option<Step> {
-    let unnamed = listed.iter().find(|it| it.name.0.is_empty())?;
+    let unnamed = listed.iter().find(|member| is_unnamed(member))?;
     Some(Step::Wait(ScaleInBlocker::Nameless(unnamed.id)))
 }
 
@@ -135,15 +190,25 @@ fn require_no_alarms(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
     }
 }
 
-/// Waits until the remaining members are healthy, because they will hold the only copies of the data.
+/// Waits until the remaining members are healthy, because they will hold the only copies of the data. A leaving member
+/// may be unhealthy.
 fn require_healthy_remaining_members(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
-    let problem = |name: &MemberName| Some((name.clone(), inputs.seen.problem(name)?));
-    let unhealthy = inputs.stay.iter().filter_map(problem).count();
-    if inputs.healthy == RequiredHealth::Majority && unhealthy * 2 < inputs.stay.len() {
+    let healthy = inputs
+        .stay
+        .iter()
+        .filter(|member| inputs.is_healthy(member))
+        .count();
+    if inputs.healthy == RequiredHealth::Majority && is_majority(healthy, inputs.stay.len()) {
         return None;
     }
-    let (member, problem) = inputs.stay.iter().find_map(problem)?;
-    Some(Step::Wait(ScaleInBlocker::Unhealthy { member, problem }))
+
+    for member in inputs.stay {
+        if let Some(problem) = inputs.seen.problem(member) {
+            let member = member.clone();
+            return Some(Step::Wait(ScaleInBlocker::Unhealthy { member, problem }));
+        }
+    }
+    None
 }
 
 /// Takes a full snapshot before redundancy is reduced. Unlike an upgrade, a scale-in does not wait for verification.
@@ -151,6 +216,7 @@ fn require_snapshot(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
     if !inputs.snapshot {
         return None;
     }
+
     let name = inputs.seen.snapshot_name.clone();
     match &inputs.seen.snapshot {
         SnapshotWork::Taken | SnapshotWork::Verifying | SnapshotWork::Verified { .. } => None,
@@ -185,51 +251,107 @@ fn require_matching_hashes(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<S
     }
 }
 
-/// Selects the member to remove: learners first, then unhealthy voters, then healthy followers, and the leader last. A
-/// voter is removed only if a majority of the other voters is healthy.
+/// Selects the member to remove, and checks the two preconditions that depend on that member.
 fn remove_next_member(inputs: &ScaleInInputs<'_>, listed: &[Listed]) -> Step {
-    let is_healthy = |it: &Listed| inputs.seen.problem(&it.name).is_none();
-    let removal_order = |it: &&Listed| {
-        let name = Reverse(it.name.clone());
-        (is_leader(inputs, it.id), !it.learner, is_healthy(it), name)
-    };
-    let leaving = listed.iter().filter(|it| may_be_leaving(inputs, it));
-    let Some(member) = leaving.min_by_key(removal_order) else {
+    let next = listed
+        .iter()
+        .filter(|member| inputs.may_be_leaving(member))
+        .min_by_key(|member| RemovalOrder::new(inputs, member));
+    let Some(member) = next else {
         return Step::Done;
     };
-    if is_leader(inputs, member.id)
-        && let Some(to) = inputs
-            .stay
-            .iter()
-            .find(|it| inputs.seen.problem(it).is_none())
-    {
-        // Only the leader can transfer leadership.
-        if inputs.seen.etcd.answers().all(|(_, it)| it.id != member.id) {
-            return Step::Wait(ScaleInBlocker::MembersUnknown(format!(
-                "the operator cannot reach the leader, {}",
-                member.name
-            )));
-        }
-        let (from, to) = (member.name.clone(), to.clone());
-        return Step::MoveLeader { from, to };
+
+    if let Some(step) = require_leadership_transfer(inputs, member) {
+        return step;
     }
-    let other_voters = listed.iter().filter(|it| !it.learner && it.id != member.id);
-    let voters = other_voters.clone().count();
-    let healthy = other_voters.filter(|it| is_healthy(it)).count();
-    if !member.learner && healthy * 2 <= voters {
-        return Step::Wait(ScaleInBlocker::Quorum {
-            member: member.name.clone(),
-            serve: healthy,
-            voters,
-        });
+    if let Some(step) = require_quorum_without(inputs, listed, member) {
+        return step;
     }
     Step::Remove(member.clone())
 }
 
-/// Returns whether any responding member reports `member` as the leader.
-fn is_leader(inputs: &ScaleInInputs<'_>, member: MemberId) -> bool {
-    let mut answers = inputs.seen.etcd.answers();
-    answers.any(|(_, status)| status.leader == member)
+/// Sorts the leaving members: learners first, then unhealthy voters, then healthy followers, and the leader last. The fields
+/// are compared in order, and `false` comes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RemovalOrder<'a> {
+    is_leader: bool,
+    /// The removal of a learner does not affect the quorum.
+    is_voter: bool,
+    /// An unhealthy voter counts toward the size of the quorum, but may not help to reach it.
+    is_healthy: bool,
+    /// The last name comes first, as a StatefulSet deletes its last pod first.
+    name: Reverse<&'a MemberName>,
+}
+
+impl<'a> RemovalOrder<'a> {
+    fn new(inputs: &ScaleInInputs<'_>, member: &'a Listed) -> Self {
+        Self {
+            is_leader: inputs.is_leader(member.id),
+            is_voter: !member.learner,
+            is_healthy: inputs.is_healthy(&member.name),
+            name: Reverse(&member.name),
+        }
+    }
+}
+
+/// Transfers the leadership of a leaving member to the first healthy remaining member. Removing the leader would block writes
+/// until the next election.
+fn require_leadership_transfer(inputs: &ScaleInInputs<'_>, leaving: &Listed) -> Option<Step> {
+    if !inputs.is_leader(leaving.id) {
+        return None;
+    }
+    let successor = inputs
+        .stay
+        .iter()
+        .find(|member| inputs.is_healthy(member))?;
+
+    // Only the leader can transfer leadership.
+    if !inputs.responds(leaving.id) {
+        let why = format!("the operator cannot reach the leader, {}", leaving.name);
+        return Some(Step::Wait(ScaleInBlocker::MembersUnknown(why)));
+    }
+
+    Some(Step::MoveLeader {
+        from: leaving.name.clone(),
+        to: successor.clone(),
+    })
+}
+
+/// Removes a voter only if a majority of the other voters is healthy. Healthy remaining members do not imply that, because
+/// the other voters include members that leave later, and members that this Etcd does not manage.
+fn require_quorum_without(
+    inputs: &ScaleInInputs<'_>,
+    listed: &[Listed],
+    leaving: &Listed,
+) -> Option<Step> {
+    if leaving.learner {
+        return None;
+    }
+
+    let other_voters = listed
+        .iter()
+        .filter(|member| !member.learner && member.id != leaving.id);
+    let voters = other_voters.clone().count();
+    let healthy = other_voters
+        .filter(|voter| inputs.is_healthy(&voter.name))
+        .count();
+    if is_majority(healthy, voters) {
+        return None;
+    }
+
+    Some(Step::Wait(ScaleInBlocker::Quorum {
+        member: leaving.name.clone(),
+        serve: healthy,
+        voters,
+    }))
+}
+
+fn is_majority(count: usize, total: usize) -> bool {
+    count * 2 > total
+}
+
+fn is_unnamed(member: &Listed) -> bool {
+    member.name.0.is_empty()
 }
 
 impl ScaleInBlocker {
