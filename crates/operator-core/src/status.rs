@@ -43,6 +43,7 @@ mod quorum;
 mod restored;
 pub(super) mod scale_in_blocker;
 mod scaling;
+mod start_problems;
 #[cfg(test)]
 mod tests;
 mod timing;
@@ -51,10 +52,10 @@ pub mod unreadable;
 use druid_api::EtcdStatus;
 use druid_api::conditions::{BY_STATUS, Finding, Kind, Truth, awaiting_operator, find, merge};
 use druid_api::names::{MANAGED_BY, MANAGER, PART_OF};
-use druid_upgrade::problem::Diagnostic as _;
 use jiff::{SignedDuration, Timestamp};
 
 use self::members::{Member, State};
+use self::start_problems::{not_all_ready, start_problems, start_reports};
 use self::timing::Timing;
 pub use events::backup_events;
 pub use history::RECENT_FORK_REASON;
@@ -64,7 +65,9 @@ pub use inputs::{
 };
 pub use lease_clocks::LeaseClocks;
 pub(crate) use quorum::NOT_CHECKED;
+pub use restored::restore_bump;
 pub use scaling::is_scale_out_reason;
+pub use start_problems::{not_started, start_warning};
 
 /// The status to write, and how long it stays valid.
 #[derive(Clone, Debug, PartialEq)]
@@ -153,9 +156,9 @@ fn conditions(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) ->
 /// Computes the condition `AllMembersReady`.
 fn all_ready(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) -> Finding {
     let kind = Kind::AllMembersReady;
-    let reports = start_reports(inputs);
+    let problems = start_problems(inputs);
     if members.is_empty()
-        && (reports.is_empty() || !quorum::is_overdue(inputs, kind, BOOTSTRAP_GRACE, timing))
+        && (problems.is_empty() || !quorum::is_overdue(inputs, kind, BOOTSTRAP_GRACE, timing))
     {
         return quorum::no_members(kind);
     }
@@ -164,59 +167,12 @@ fn all_ready(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) -> 
         let message = "All members are ready";
         Finding::new(kind, Truth::True, "AllMembersReady", message)
     } else {
-        let message = format!("{NOT_ALL_READY}{reports}");
-        Finding::new(kind, Truth::False, "NotAllMembersReady", message)
+        not_all_ready(inputs)
     }
 }
 
 /// The members of a new cluster wait briefly for each other, which deserves no warning.
 const BOOTSTRAP_GRACE: SignedDuration = SignedDuration::from_secs(15);
-
-const NOT_ALL_READY: &str = "At least one member is not ready";
-
-/// Returns why each member has not started. A blocked pod has no sidecar, so a report in its Lease is outdated.
-fn start_problems(inputs: &StatusInputs) -> Vec<(String, String)> {
-    let problems = inputs.expected().filter_map(|(member, pod)| {
-        let problem = match inputs.pod_blockers.get(&pod) {
-            Some(blocker) => blocker.with_remedy(),
-            None => inputs.leases.get(&member)?.start.clone()?,
-        };
-        Some((member.0, problem))
-    });
-    problems.collect()
-}
-
-/// Formats why members have not started, as a message suffix.
-fn start_reports(inputs: &StatusInputs) -> String {
-    let all = start_problems(inputs);
-    let all: Vec<_> = all
-        .chunk_by(|a, b| a.1 == b.1)
-        .filter_map(|same| {
-            let members: Vec<_> = same.iter().map(|it| it.0.as_str()).collect();
-            Some(format!("{}: {}", members.join(", "), same.first()?.1))
-        })
-        .collect();
-    if all.is_empty() {
-        String::new()
-    } else {
-        // A sidecar does not know the name of its Etcd.
-        let recover = "kubectl druid recover";
-        let command = format!(
-            "{recover} {} -n {} --confirm --wait",
-            inputs.name, inputs.namespace
-        );
-        format!(": {}", all.join("; ")).replace(recover, &command)
-    }
-}
-
-/// Extracts from a status why members have not started.
-pub fn not_started(status: &EtcdStatus) -> Option<&str> {
-    let condition = find(status, Kind::AllMembersReady)?;
-    condition
-        .message
-        .strip_prefix(NOT_ALL_READY)?
-        .strip_prefix(": ")
-}
 
 /// Returns the conditions of a hibernated cluster, which keep their last status.
 fn hibernated(inputs: &StatusInputs) -> Vec<Finding> {

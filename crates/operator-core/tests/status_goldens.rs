@@ -233,6 +233,7 @@ fn inputs_of(case: &str, folder: &Path, etcd: &Etcd) -> StatusInputs {
         pod_blockers: [].into(),
         claims: Lookup::Found(claims(etcd, &name, replicas)),
         live: None,
+        restore_bump: None,
         thresholds: Thresholds::default(),
         previous: EtcdStatus {
             conditions: Some(foreign.collect()),

@@ -20,8 +20,6 @@ pub const RESTORE: &str = "druid.gardener.cloud/restored";
 /// The annotation that contains the error while the leader's snapshots fail.
 pub const FAILURE: &str = "druid.gardener.cloud/backup-error";
 
-const BUMPED_TO: &str = "The revision was bumped to ";
-
 /// A completed restore. The JSON field names are a stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -45,10 +43,9 @@ impl RestoreReport {
         serde_json::from_str(annotations.get(RESTORE)?).ok()
     }
 
-    /// Reads `bumped_to` from a displayed report. Unlike a status field, a condition's message survives every CRD.
-    pub fn bump_in(message: &str) -> Option<Revision> {
-        let number = message.split_once(BUMPED_TO)?.1.split(' ').next()?;
-        Revision::new(number.parse().ok()?)
+    /// Returns the revision to which the restore bumped etcd, or `None` if it kept the restored revision.
+    pub fn bump(&self) -> Option<Revision> {
+        (self.bumped_to != self.point.revision).then_some(self.bumped_to)
     }
 
     /// Returns the patch that publishes the report.
@@ -76,12 +73,12 @@ impl fmt::Display for RestoreReport {
             Some(time) => write!(f, "Writes after {} {later_writes}. ", Time::seconds(time))?,
             None => write!(f, "Later writes {later_writes}. ")?,
         }
-        if self.bumped_to == revision {
+        if self.bump().is_none() {
             return f.write_str(
                 "The revision was not bumped, so restart all clients that watch or cache revisions",
             );
         }
-        write!(f, "{BUMPED_TO}{}", self.bumped_to)?;
+        write!(f, "The revision was bumped to {}", self.bumped_to)?;
         match self.timeline {
             Some(timeline) => write!(f, " on timeline {timeline}"),
             None => Ok(()),

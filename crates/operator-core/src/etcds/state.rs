@@ -10,6 +10,7 @@ use druid_api::names::{MAINTENANCE, VERIFICATION_SCHEDULE};
 use druid_api::own_fields::keep_applied;
 use druid_api::upgrade_settings::{UPGRADE_ANNOTATION, upgrade_settings, valid_upgrade_annotation};
 use druid_api::{BootstrapStatus, Etcd, EtcdStatus, UpgradeRecord, UpgradeStatus, annotation};
+use druid_etcd_format::Revision;
 use druid_sidecar_core::data_loss::DataPolicy;
 use druid_upgrade::etcd::version::Version;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -89,6 +90,8 @@ pub struct State {
     pub predecessor: Option<Box<Predecessor>>,
     /// Absent unless an operation is unfinished.
     pub progress_deadline: Option<Box<ProgressDeadline>>,
+    /// The bumped revision of the restore that the condition `Restored` describes.
+    pub restore_bump: Option<Revision>,
 }
 
 /// The content of the ConfigMap: the state, and the Etcd as the writer had read it.
@@ -268,6 +271,7 @@ impl State {
             grants: self.grants.clone(),
             predecessor: self.predecessor.clone(),
             progress_deadline: self.progress_deadline.clone(),
+            restore_bump: self.restore_bump,
         }
     }
 

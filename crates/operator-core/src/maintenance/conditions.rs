@@ -12,11 +12,11 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::history::{Blocker, Full, History, Plan};
 use super::reports::Reports;
+use crate::released_messages;
 
 /// A blocker is read from the previous status, and no watch reports a change of the status.
 const URGENT_RECHECK: SignedDuration = SignedDuration::from_secs(15);
 const ROUTINE_RECHECK: SignedDuration = SignedDuration::from_mins(10);
-const MINORITY: &str = "Members whose data differs from the majority: ";
 
 /// The result of the maintenance step of a reconcile.
 #[derive(Clone, Debug, Default)]
@@ -220,19 +220,20 @@ fn consistency(etcd: &str, reports: &Reports) -> Finding {
         return Finding::new(kind, Truth::False, "NoMajority", message);
     };
     let message = format!(
-        "{MINORITY}{}; replace each with a replaceMember task: `kubectl druid replace {etcd} {first}`",
+        "Members whose data differs from the majority: {}; replace each with a replaceMember task: \
+         `kubectl druid replace {etcd} {first}`",
         minority.join(", ")
     );
     Finding::new(kind, Truth::False, "HashMismatch", message)
 }
 
-/// Returns the pods that the condition `MemberDataConsistent` names. Unlike a status field, a condition's message
-/// survives every CRD.
-pub fn diverged_pods(status: &EtcdStatus) -> Vec<&str> {
-    let condition = find(status, Kind::MemberDataConsistent);
-    let named = condition.and_then(|it| it.message.strip_prefix(MINORITY)?.split_once(';'));
-    named
-        .into_iter()
-        .flat_map(|(pods, _)| pods.split(", "))
-        .collect()
+/// Returns the pods whose data differs from the majority. The condition `MemberDataConsistent` is the fallback if the
+/// `reports` show no difference, as for a user who may not list Leases.
+pub fn diverged_pods<'a>(reports: &'a Reports, status: &'a EtcdStatus) -> Vec<&'a str> {
+    if let Some(minority) = reports.minority() {
+        return minority;
+    }
+    find(status, Kind::MemberDataConsistent)
+        .and_then(|condition| released_messages::diverged_pods(&condition.message))
+        .unwrap_or_default()
 }

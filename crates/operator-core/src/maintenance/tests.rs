@@ -230,7 +230,7 @@ fn invalid_settings_name_their_field() {
         ("hashCheckInterval", json!("5ms")),
     ] {
         let why = Settings::of(&etcd(3, &json!({ field: value }).to_string())).unwrap_err();
-        assert!(why.contains(field), "{why}");
+        assert!(why.to_string().contains(field), "{why}");
     }
 }
 
@@ -253,7 +253,9 @@ fn the_newest_comparison_names_the_minority_until_it_is_replaced() {
         Assessment::new("main", &History::default(), &reports, Plan::Nothing, now)
             .apply(&mut status, now);
         let reason = &find(&status, Kind::MemberDataConsistent)?.reason;
-        Some(format!("{reason} {}", diverged_pods(&status).concat()))
+        let pods = diverged_pods(&reports, &EtcdStatus::default()).concat();
+        assert_eq!(diverged_pods(&Reports::default(), &status).concat(), pods);
+        Some(format!("{reason} {pods}"))
     };
     for (groups, ids, expected) in [
         (json!([[1, 2, 3]]), [1, 2, 3], None),

@@ -11,6 +11,7 @@ use super::failure::{TaskFailure, capitalized};
 use super::progress::Progress;
 use super::task::{State, Task};
 use crate::arbiter::Claim;
+use crate::error_description;
 
 /// The maximum length of `status.lastErrors`.
 const MAX_ERRORS: usize = 3;
@@ -307,13 +308,10 @@ fn note(change: &Change) -> String {
 }
 
 fn error(failure: &TaskFailure, phase: Phase, now: Timestamp) -> LastError {
-    let (code, message) = (failure.code(), failure.message());
+    let code = failure.code();
     LastError {
         code: code.to_owned(),
-        description: format!(
-            "[Operation: {}, Code: {code}] message: {message}, cause: {failure}",
-            phase.word()
-        ),
+        description: error_description::format(phase.word(), code, failure.message(), failure),
         observed_at: Time::seconds(now),
     }
 }

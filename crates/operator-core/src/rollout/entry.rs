@@ -13,8 +13,8 @@ use kube_core::ResourceExt as _;
 
 use super::history::{healthy_since, history_of, phase, version, was_healthy};
 use super::policy::Policy;
-use crate::arbiter::UPDATE_WAITS;
 use crate::images::{BASE, NEXT};
+use crate::status::operation::is_update_blocked;
 use crate::upgrade_summary::StatusPhase;
 
 /// A pending Etcd gives up its turn once a member has not been ready for this long.
@@ -392,7 +392,7 @@ impl Facts<'_> {
             ));
         }
         let operation = self.status.last_operation.as_ref()?;
-        let is_blocked = operation.description.contains(UPDATE_WAITS)
+        let is_blocked = is_update_blocked(operation)
             || self.upgrade.reason.as_deref() == Some("SnapshotQueued");
         let at = later(operation.last_update_time.at()?, BLOCKED_LIMIT);
         is_blocked.then(|| (at, operation.description.clone()))

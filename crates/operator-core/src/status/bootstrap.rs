@@ -5,7 +5,7 @@ use druid_api::{BootstrapPhase, BootstrapStatus, EtcdStatus};
 use druid_backup_core::timeline::Reason;
 use jiff::Timestamp;
 
-use super::{NOT_ALL_READY, StatusInputs, start_reports};
+use super::{StatusInputs, not_all_ready, start_problems, start_reports};
 
 /// Updates the status, and returns whether a bootstrap is in progress.
 pub(super) fn note(
@@ -68,11 +68,10 @@ fn condition(inputs: &StatusInputs, phase: BootstrapPhase) -> Finding {
 /// Keeps the first member from making the Etcd ready, because that member is about to restart.
 pub(super) fn withhold_readiness(inputs: &StatusInputs, found: &mut [Finding]) {
     // A restore may take long, so only a reported cause counts as an outage.
-    let is_blocked = inputs.held.is_some() || !start_reports(inputs).is_empty();
+    let is_blocked = inputs.held.is_some() || !start_problems(inputs).is_empty();
     for it in found {
         if it.kind == Kind::AllMembersReady {
-            let message = format!("{NOT_ALL_READY}{}", start_reports(inputs));
-            *it = Finding::new(it.kind, Truth::False, "NotAllMembersReady", message);
+            *it = not_all_ready(inputs);
         } else if it.kind == Kind::Ready && !(is_blocked && it.status == Truth::False.word()) {
             let message = "The cluster is being bootstrapped from a backup";
             *it = Finding::new(it.kind, Truth::Unknown, "Bootstrapping", message);

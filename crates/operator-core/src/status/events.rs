@@ -3,13 +3,18 @@
 
 use druid_api::conditions::{Kind, Truth, find};
 use druid_api::{BootstrapPhase, Condition, EtcdStatus};
-use druid_sidecar_core::backup_report::RestoreReport;
+use druid_etcd_format::Revision;
 
 use super::restored::LOSSY;
 use crate::upgrade_summary::Event;
 
-/// Returns the Events to publish once `after` is stored, each with its action.
-pub fn backup_events(before: Option<&EtcdStatus>, after: &EtcdStatus) -> Vec<(String, Event)> {
+/// Returns the Events to publish once `after` is stored, each with its action. `restore_bump` is the result of
+/// [`super::restore_bump`] for the inputs of `after`.
+pub fn backup_events(
+    before: Option<&EtcdStatus>,
+    after: &EtcdStatus,
+    restore_bump: Option<Revision>,
+) -> Vec<(String, Event)> {
     let previous = |kind| find(before?, kind);
     let with_new_reason = |kind| {
         find(after, kind).filter(|it| previous(kind).is_none_or(|old| old.reason != it.reason))
@@ -20,10 +25,9 @@ pub fn backup_events(before: Option<&EtcdStatus>, after: &EtcdStatus) -> Vec<(St
         message: it.message.clone(),
     };
     let is_false = |it: &Condition| it.status == Truth::False.word();
-    let bump = |it: &Condition| RestoreReport::bump_in(&it.message);
     let mut events = Vec::new();
     if let Some(it) = find(after, Kind::Restored)
-        && let Some(revision) = bump(it)
+        && let Some(revision) = restore_bump
         && previous(Kind::Restored).is_none_or(|old| old.message != it.message)
     {
         // Events with the same action and reason are merged into a series, which keeps only the first message.

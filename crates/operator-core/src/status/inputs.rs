@@ -6,6 +6,7 @@ use std::fmt;
 use druid_api::{EtcdStatus, JoinedMember};
 use druid_backup_core::snapshotter::Schedule;
 use druid_backup_core::timeline::Standing;
+use druid_etcd_format::Revision;
 use druid_sidecar_core::auth::AuthReport;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::data_loss::LossReport;
@@ -101,6 +102,8 @@ pub struct StatusInputs {
     /// The members' responses by member name, if they were queried.
     pub live: Option<ClusterState>,
     pub thresholds: Thresholds,
+    /// The stored result of [`super::restore_bump`].
+    pub restore_bump: Option<Revision>,
     /// The stored status.
     pub previous: EtcdStatus,
 }

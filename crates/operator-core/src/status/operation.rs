@@ -10,6 +10,12 @@ use druid_api::{EtcdStatus, LastError, LastOperation, Time};
 use jiff::Timestamp;
 
 use crate::upgrade_summary::{StatusPhase, UpgradeSummary};
+use crate::{error_description, released_messages};
+
+/// etcd-druid's suffix for the description of an operation that has failed or waits.
+const RETRY_SUFFIX: &str = ". Operation will be retried.";
+/// The code that follows the identifier in `lastOperation.runID` while other work blocks a rolling update.
+const UPDATE_BLOCKED: &str = " UpdateBlocked";
 
 /// The values of `lastOperation.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,6 +94,34 @@ pub fn last(status: &EtcdStatus) -> Option<(OperationKind, OperationState)> {
         kinds.find(|it| it.word() == last.kind)?,
         states.find(|it| it.word() == last.state)?,
     ))
+}
+
+/// Returns what a waiting operation waits for, without etcd-druid's suffix, for display.
+pub fn waiting_message(operation: &LastOperation) -> Option<&str> {
+    if operation.state != OperationState::Requeue.word() {
+        return None;
+    }
+    let (message, _) = operation.description.rsplit_once(RETRY_SUFFIX)?;
+    Some(message)
+}
+
+/// Records that the operation, if it waits, is a rolling update that other work blocks. The code lasts until
+/// [`Operation::apply`] writes a different operation.
+///
+/// A rollout is scheduled from the Etcds alone, and `lastOperation` has no field for a reason. The code is therefore
+/// appended to `runID`, like the fields of a task that its CRD prunes.
+pub fn mark_update_blocked(status: &mut EtcdStatus) {
+    if let Some(operation) = &mut status.last_operation
+        && operation.state == OperationState::Requeue.word()
+        && !operation.run_id.ends_with(UPDATE_BLOCKED)
+    {
+        operation.run_id.push_str(UPDATE_BLOCKED);
+    }
+}
+
+pub(crate) fn is_update_blocked(operation: &LastOperation) -> bool {
+    operation.run_id.ends_with(UPDATE_BLOCKED)
+        || released_messages::is_update_blocked(&operation.description)
 }
 
 /// The objects that an Etcd owns.
@@ -213,11 +247,12 @@ impl fmt::Display for Failure {
             message,
             cause,
         } = self;
-        let operation = code.operation();
-        write!(
-            f,
-            "[Operation: {operation}, Code: {code}] message: {message}, cause: {cause}"
-        )
+        f.write_str(&error_description::format(
+            code.operation(),
+            code,
+            message,
+            cause,
+        ))
     }
 }
 
@@ -302,7 +337,7 @@ impl Operation {
                 let done = self.kind.done();
                 format!("Etcd cluster has been successfully {done}; {rest}")
             }
-            Outcome::Waiting(what) => format!("{what}. Operation will be retried."),
+            Outcome::Waiting(what) => format!("{what}{RETRY_SUFFIX}"),
             Outcome::Failed(failures) => {
                 let all: Vec<_> = failures.iter().map(|it| it.code.to_string()).collect();
                 let all = if all.is_empty() {
@@ -310,7 +345,7 @@ impl Operation {
                 } else {
                     all.join(", ")
                 };
-                format!("Etcd cluster {noun} failed with {all}. Operation will be retried.")
+                format!("Etcd cluster {noun} failed with {all}{RETRY_SUFFIX}")
             }
         }
     }

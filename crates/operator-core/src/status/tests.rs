@@ -78,6 +78,7 @@ fn inputs() -> StatusInputs {
         claims: Lookup::Missing,
         live: None,
         thresholds: Thresholds::default(),
+        restore_bump: None,
         previous: EtcdStatus {
             observed_generation: Some(1),
             ..EtcdStatus::default()
@@ -160,6 +161,10 @@ fn a_blocked_start_is_reported_with_its_reason() {
     assert_eq!(not_started(&status(&inputs, at(0)).status), None);
     let late = status(&inputs, at(10_000)).status;
     assert_eq!(not_started(&late), Some("e-1: the disk is full"));
+
+    assert_eq!(start_warning(&inputs, &late).as_deref(), not_started(&late));
+    inputs.previous = late.clone();
+    assert_eq!(start_warning(&inputs, &late), None);
 }
 
 #[test]

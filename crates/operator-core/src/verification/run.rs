@@ -4,6 +4,7 @@ use druid_api::{EtcdOpsTask, VerificationResult};
 use druid_backup_core::verification::{Cause, Verdict};
 use jiff::Timestamp;
 
+use crate::error_description;
 use crate::ops_task::{Kind, Stage, State, Task};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +55,6 @@ fn result(object: &EtcdOpsTask, task: &Task, state: State) -> VerificationResult
             .as_ref()
             .and_then(|it| it.last_errors.as_ref()?.last());
         let text = error.map_or("the task has no result", |it| &it.description);
-        let cause = text.split_once("cause: ").map_or(text, |it| it.1);
-        Verdict::Inconclusive(Cause::Unavailable).because(cause)
+        Verdict::Inconclusive(Cause::Unavailable).because(error_description::cause(text))
     })
 }

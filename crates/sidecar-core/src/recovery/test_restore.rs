@@ -15,13 +15,48 @@ pub const POINT_ROUTE: &str = "/backup/restorable/point";
 /// Returns the [`Capacity`].
 pub const CAPACITY_ROUTE: &str = "/member/capacity";
 
-/// Starts the refusal of a backup whose end is damaged. The last intact revision and a colon follow.
+/// Starts the refusal of a backup whose end is damaged. The last intact revision and a colon follow. Released
+/// operators match this text instead of [`BackupDefect::Partial`].
 pub const PARTIAL: &str = "the backup is restorable only up to revision ";
 
 /// etcd preallocates two WAL segments of 64 MB.
 const NEW_WAL_BYTES: u64 = 128_000_000;
 /// A restore frees the downloaded full snapshot in steps of this size while it writes the database.
 const OVERLAP_BYTES: u64 = 32 << 20;
+
+/// Why the content of a store fails a test restore. A sidecar sends the [code](Self::code) beside the text of a response
+/// with the status 422.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupDefect {
+    /// The store has no snapshots.
+    Empty,
+    /// The test restore reached `revision`, and the backup is damaged after it.
+    Partial { revision: i64 },
+    /// Any other refusal.
+    Corrupt,
+}
+
+impl BackupDefect {
+    /// Returns the wire format, which is a valid value of an HTTP header.
+    pub fn code(self) -> String {
+        match self {
+            Self::Empty => "BackupEmpty".to_owned(),
+            Self::Partial { revision } => format!("BackupPartial={revision}"),
+            Self::Corrupt => "BackupCorrupt".to_owned(),
+        }
+    }
+
+    /// An unknown code counts as corruption, which assumes nothing about the content of the store.
+    pub fn from_code(code: &str) -> Self {
+        if code == "BackupEmpty" {
+            return Self::Empty;
+        }
+        match code.strip_prefix("BackupPartial=").map(str::parse) {
+            Some(Ok(revision)) => Self::Partial { revision },
+            Some(Err(_)) | None => Self::Corrupt,
+        }
+    }
+}
 
 /// The state to restore. Without a revision and a time, it is the end of the timeline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -205,6 +240,18 @@ impl Capacity {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn defect_codes_are_stable() {
+        for (defect, code) in [
+            (BackupDefect::Empty, "BackupEmpty"),
+            (BackupDefect::Partial { revision: 7 }, "BackupPartial=7"),
+            (BackupDefect::Corrupt, "BackupCorrupt"),
+        ] {
+            assert_eq!(defect.code(), code);
+            assert_eq!(BackupDefect::from_code(code), defect);
+        }
+    }
 
     #[test]
     fn target_survives_the_query_and_invalid_queries_are_rejected() {

@@ -56,6 +56,9 @@ pub enum SidecarRequest {
 pub struct SidecarReply {
     pub status: u16,
     pub body: String,
+    /// The error code that a direct response has in a header.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
 }
 
 impl SidecarRequest {
@@ -90,7 +93,11 @@ impl SidecarRequest {
         let body = shortened
             .flatten()
             .unwrap_or_else(|| String::from_utf8_lossy(body).into_owned());
-        SidecarReply { status, body }
+        SidecarReply {
+            status,
+            body,
+            code: None,
+        }
     }
 }
 
@@ -102,4 +109,24 @@ fn shorten_chain(body: &[u8]) -> Option<String> {
         delta.retain(|field, _| DELTA_FIELDS.contains(&field.as_str()));
     }
     Some(latest.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn code_is_an_optional_field_of_a_reply() {
+        let released = json!({ "status": 422, "body": "why" });
+        let mut reply = SidecarReply::deserialize(&released).unwrap();
+        assert_eq!(json!(reply), released);
+
+        reply.code = Some("BackupEmpty".to_owned());
+        assert_eq!(
+            json!(reply),
+            json!({ "status": 422, "body": "why", "code": "BackupEmpty" })
+        );
+    }
 }

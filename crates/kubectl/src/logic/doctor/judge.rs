@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use druid_api::conditions::{self, Kind};
 use druid_api::{Etcd, EtcdSpec, EtcdStatus, Time, names};
 use druid_operator_core::etcds::risks::{Risk, RiskInputs, SeenNodes};
-use druid_operator_core::maintenance::diverged_pods;
+use druid_operator_core::maintenance::{Reports, diverged_pods};
 use druid_operator_core::render::Spec;
+use druid_operator_core::status::operation::waiting_message;
 use druid_operator_core::status::{Lookup, not_started};
 use druid_upgrade::etcd::cluster::{AlarmKind, Answer, Answered};
 use druid_upgrade::etcd::version::{Version, known_bad, known_issues, lists_from_cache};
@@ -118,7 +119,7 @@ impl Judge {
         self.record(election::check(&observed.election_leases, now));
         self.operator(etcd, status);
         if report.replicas > 0 {
-            self.check_conditions(status);
+            self.check_conditions(status, &maintenance_reports(observed, etcd));
             self.cluster(status, report);
             self.check_blocked_join(observed, report);
             self.members(etcd, report);
@@ -217,7 +218,7 @@ impl Judge {
     }
 
     /// Reports the conditions whose messages describe the problem.
-    fn check_conditions(&mut self, status: &EtcdStatus) {
+    fn check_conditions(&mut self, status: &EtcdStatus, reports: &Reports) {
         let failed = |kind| {
             let condition = conditions::find(status, kind).filter(|it| it.status == "False")?;
             Some((
@@ -226,7 +227,7 @@ impl Judge {
             ))
         };
         if let Some((says, how)) = failed(Kind::MemberDataConsistent) {
-            let pods = diverged_pods(status)
+            let pods = diverged_pods(reports, status)
                 .into_iter()
                 .map(str::to_owned)
                 .collect();
@@ -639,18 +640,26 @@ impl Judge {
 
 /// Reports what the operator is waiting for, unless the upgrade status has the same message.
 fn operator_waiting(status: &EtcdStatus) -> Option<(Finding, EvidenceSource)> {
-    let operation = status.last_operation.as_ref();
-    let operation = operation.filter(|it| it.state == "Requeue")?;
-    let upgrade = status.upgrade.as_ref().and_then(|it| it.message.as_ref());
-    let (says, _) = operation
-        .description
-        .rsplit_once(". Operation will be retried.")?;
+    let operation = status.last_operation.as_ref()?;
+    let message = waiting_message(operation)?;
+    let upgrade_message = status.upgrade.as_ref().and_then(|it| it.message.as_deref());
+    if upgrade_message == Some(message) {
+        return None;
+    }
+
     let finding = Finding::OperatorWaiting {
-        says: says.to_owned(),
+        says: message.to_owned(),
         from: operation.last_update_time.clone(),
     };
-    let known = upgrade.is_some_and(|it| it == says);
-    (!known).then_some((finding, EvidenceSource::Field("status.lastOperation")))
+    Some((finding, EvidenceSource::Field("status.lastOperation")))
+}
+
+/// Returns the reports in the member Leases, or none if the Leases or the spec cannot be read.
+fn maintenance_reports(observed: &DoctorInputs, etcd: &Etcd) -> Reports {
+    match (&observed.leases, Spec::parse(etcd)) {
+        (Lookup::Found(leases), Ok(spec)) => Reports::of(&spec, leases),
+        _ => Reports::default(),
+    }
 }
 
 /// Returns whether the versions come from the members rather than from images.

@@ -2,7 +2,7 @@
 
 use druid_api::TaskResult;
 use druid_backup_core::point::Point;
-use druid_sidecar_core::recovery::test_restore::PARTIAL;
+use druid_sidecar_core::recovery::test_restore::BackupDefect;
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -11,9 +11,7 @@ use super::{
     RecoveryStep, Side,
 };
 use crate::ops_task::answer::{NotRestorable, restorable};
-
-/// Starts a sidecar's refusal of an empty store.
-const EMPTY: &str = "no snapshots found";
+use crate::released_messages;
 
 /// The verification state of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,9 +62,15 @@ impl Backup {
         }
     }
 
-    /// Returns the state after a pod's response to `/backup/restorable`.
+    /// Like [`Self::after_response`], without an error code.
     #[must_use]
     pub fn answered(&self, pod: &str, status: u16, body: &[u8]) -> Self {
+        self.after_response(pod, status, None, body)
+    }
+
+    /// Returns the state after a pod's response to `/backup/restorable`. A released sidecar sends no error `code`.
+    #[must_use]
+    pub fn after_response(&self, pod: &str, status: u16, code: Option<&str>, body: &[u8]) -> Self {
         let refusal = match restorable(status, body) {
             Ok(covered) => {
                 let body: Value = serde_json::from_slice(body).unwrap_or_default();
@@ -79,18 +83,20 @@ impl Backup {
             }
             Err(refusal) => refusal,
         };
+
         let why = format!("{pod}: {refusal}");
         match refusal {
             NotRestorable::Busy(_) => self.deferred(why),
             NotRestorable::Unknown(_) => Self::Unverified(why),
-            NotRestorable::Corrupt(text) if text.starts_with(EMPTY) => Self::Empty(why),
             NotRestorable::Corrupt(text) => {
-                match text
-                    .strip_prefix(PARTIAL)
-                    .and_then(|it| it.split_once(':')?.0.parse().ok())
-                {
-                    Some(revision) => Self::Partial { revision, why },
-                    None => Self::Corrupt(why),
+                let defect = match code {
+                    Some(code) => BackupDefect::from_code(code),
+                    None => released_messages::backup_defect(&text),
+                };
+                match defect {
+                    BackupDefect::Empty => Self::Empty(why),
+                    BackupDefect::Partial { revision } => Self::Partial { revision, why },
+                    BackupDefect::Corrupt => Self::Corrupt(why),
                 }
             }
         }
@@ -113,7 +119,7 @@ impl Backup {
     /// Returns the more conclusive result of two sidecars.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
-        std::cmp::max_by_key(self, other, |it| match it {
+        std::cmp::max_by_key(self, other, |backup| match backup {
             Self::NotChecked | Self::None | Self::Deferred { .. } => (0, 0),
             Self::Unverified(_) => (1, 0),
             Self::Empty(_) => (2, 0),
@@ -185,33 +191,27 @@ impl Recovery {
         &self,
         inputs: &RecoveryInputs<'_>,
     ) -> Result<Option<RecoveryStep>, RecoveryBlocker> {
-        let both = [inputs.backup, inputs.other_backup];
-        if both.iter().any(|it| self.needs_test(it, inputs)) {
+        let backups = [inputs.backup, inputs.other_backup];
+        if backups.iter().any(|backup| self.needs_test(backup, inputs)) {
             return Ok(Some(RecoveryStep::VerifyBackup));
         }
-        let intact = both.iter().filter(|it| it.defect().is_none());
-        let revision = intact.filter_map(|it| it.revision()).max();
         if !self.allow_data_loss {
-            if let Some(why) = both.iter().find_map(|it| it.defect()) {
-                return Err(RecoveryBlocker::Unverified(why.to_owned()));
-            }
-            match (revision, both) {
-                (Some(_), _) => {}
-                (None, [Backup::Empty(why), _] | [_, Backup::Empty(why)]) => {
-                    return Err(RecoveryBlocker::Unverified(why.clone()));
-                }
-                (None, _) => return Err(RecoveryBlocker::NoBackup),
-            }
+            require_intact_backup(backups)?;
         }
-        let result = inputs.cluster.result;
-        let is_new = revision.is_some() && revision != result.backup_revision;
-        Ok(is_new.then(|| {
-            RecoveryStep::Record(Box::new(TaskResult {
-                backup_revision: revision,
-                backup_version: both.iter().find_map(|it| it.version()),
-                ..result.clone()
-            }))
-        }))
+
+        let intact = backups
+            .into_iter()
+            .filter(|backup| backup.defect().is_none());
+        let revision = intact.filter_map(Backup::revision).max();
+        let recorded = inputs.cluster.result;
+        if revision.is_none() || revision == recorded.backup_revision {
+            return Ok(None);
+        }
+        Ok(Some(RecoveryStep::Record(Box::new(TaskResult {
+            backup_revision: revision,
+            backup_version: backups.into_iter().find_map(Backup::version),
+            ..recorded.clone()
+        }))))
     }
 
     fn needs_test(&self, backup: &Backup, inputs: &RecoveryInputs<'_>) -> bool {
@@ -227,6 +227,49 @@ impl Recovery {
             | Backup::Partial { .. }
             | Backup::Tested(..)
             | Backup::Restorable { .. } => false,
+        }
+    }
+}
+
+/// Requires that one store is restorable, and that neither may have writes which a restore would not reach. An empty
+/// store has no such writes, so it blocks a recovery only if the other store has no backup either.
+fn require_intact_backup(backups: [&Backup; 2]) -> Result<(), RecoveryBlocker> {
+    if let Some(why) = backups.into_iter().find_map(Backup::defect) {
+        return Err(RecoveryBlocker::Unverified(why.to_owned()));
+    }
+    if backups.iter().any(|backup| backup.revision().is_some()) {
+        return Ok(());
+    }
+
+    match backups {
+        [Backup::Empty(why), _] | [_, Backup::Empty(why)] => {
+            Err(RecoveryBlocker::Unverified(why.clone()))
+        }
+        _ => Err(RecoveryBlocker::NoBackup),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refused(code: &str, text: &str) -> Backup {
+        Backup::NotChecked.after_response("m-0", 422, Some(code), text.as_bytes())
+    }
+
+    #[test]
+    fn code_classifies_a_refusal_whatever_its_text() {
+        assert!(matches!(
+            refused("BackupEmpty", "reworded"),
+            Backup::Empty(_)
+        ));
+        assert!(matches!(
+            refused("BackupPartial=7", "reworded"),
+            Backup::Partial { revision: 7, .. }
+        ));
+        for code in ["BackupCorrupt", "BackupPartial=x", "OfALaterVersion"] {
+            let backup = refused(code, "no snapshots found");
+            assert!(matches!(backup, Backup::Corrupt(_)), "{code}");
         }
     }
 }

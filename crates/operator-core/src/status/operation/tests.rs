@@ -145,3 +145,32 @@ fn success_is_reported_after_the_last_member_is_updated() {
     let outcome = Outcome::reconciled(vec![failure("a")], Some(&succeeded), None);
     assert_eq!(outcome.state(), OperationState::Error);
 }
+
+#[test]
+fn a_blocked_update_is_marked_once_and_until_the_operation_changes() {
+    let mut status = EtcdStatus::default();
+    for (outcome, is_blocked, run_id) in [
+        (
+            Outcome::Waiting("a task".to_owned()),
+            true,
+            "run UpdateBlocked",
+        ),
+        (
+            Outcome::Waiting("a task".to_owned()),
+            true,
+            "run UpdateBlocked",
+        ),
+        (Outcome::Waiting("its turn".to_owned()), false, "run"),
+        (Outcome::Failed(Vec::new()), true, "run"),
+    ] {
+        let kind = OperationKind::Reconcile;
+        Operation { kind, outcome }.apply(&mut status, "run", Timestamp::UNIX_EPOCH);
+        if is_blocked {
+            mark_update_blocked(&mut status);
+        }
+
+        let written = status.last_operation.as_ref().unwrap();
+        assert_eq!(written.run_id, run_id);
+        assert_eq!(is_update_blocked(written), run_id != "run");
+    }
+}

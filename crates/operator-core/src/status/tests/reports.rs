@@ -65,7 +65,8 @@ fn restore(bumped_to: i64, second: i64) -> Option<RestoreReport> {
 /// Stores the next status, and returns the reasons of its Events.
 fn step(inputs: &mut StatusInputs, second: i64) -> Vec<String> {
     let after = status(inputs, at(second)).status;
-    let events = backup_events(Some(&inputs.previous), &after);
+    inputs.restore_bump = restore_bump(inputs);
+    let events = backup_events(Some(&inputs.previous), &after, inputs.restore_bump);
     inputs.previous = after;
     events.into_iter().map(|it| it.1.reason).collect()
 }
@@ -161,6 +162,33 @@ fn each_restore_is_reported_once() {
     assert_eq!(step(&mut inputs, 2), ["RestoredFromBackup"]);
     lease(&mut inputs, 2).restore = None;
     assert!(step(&mut inputs, 3).is_empty());
+}
+
+/// Returns inputs in which the Lease with the later of two restores has been deleted.
+fn with_superseded_restore() -> StatusInputs {
+    let mut inputs = backed_up();
+    lease(&mut inputs, 0).restore = restore(1_000_000_007, 0);
+    lease(&mut inputs, 2).restore = restore(2_000_000_007, 1);
+    step(&mut inputs, 2);
+    lease(&mut inputs, 2).restore = None;
+    inputs
+}
+
+#[test]
+fn a_superseded_restore_is_ignored_whatever_the_message() {
+    let mut inputs = with_superseded_restore();
+    for condition in inputs.previous.conditions.iter_mut().flatten() {
+        condition.message = "reworded".to_owned();
+    }
+    assert!(step(&mut inputs, 3).is_empty());
+}
+
+#[test]
+fn the_bump_is_migrated_from_the_status_of_a_released_operator() {
+    let mut inputs = with_superseded_restore();
+    inputs.restore_bump = None;
+    assert!(step(&mut inputs, 3).is_empty());
+    assert_eq!(inputs.restore_bump, Revision::new(2_000_000_007));
 }
 
 #[test]

@@ -1,0 +1,81 @@
+//! Reports why members have not started, in the condition `AllMembersReady` and in an Event.
+
+use druid_api::EtcdStatus;
+use druid_api::conditions::{Finding, Kind, Truth, find};
+use druid_upgrade::problem::Diagnostic as _;
+
+use super::StatusInputs;
+
+const REASON: &str = "NotAllMembersReady";
+/// etcd-druid's message for [`REASON`]. druid appends [`SEPARATOR`] and the start problems.
+const SUMMARY: &str = "At least one member is not ready";
+const SEPARATOR: &str = ": ";
+
+/// Returns why each member has not started. A blocked pod has no sidecar, so a report in its Lease is outdated.
+pub(super) fn start_problems(inputs: &StatusInputs) -> Vec<(String, String)> {
+    let problems = inputs.expected().filter_map(|(member, pod)| {
+        let problem = match inputs.pod_blockers.get(&pod) {
+            Some(blocker) => blocker.with_remedy(),
+            None => inputs.leases.get(&member)?.start.clone()?,
+        };
+        Some((member.0, problem))
+    });
+    problems.collect()
+}
+
+/// Lists the start problems. Consecutive members with the same problem share an entry.
+fn describe(inputs: &StatusInputs) -> Option<String> {
+    let problems = start_problems(inputs);
+    if problems.is_empty() {
+        return None;
+    }
+
+    let mut entries = Vec::new();
+    for group in problems.chunk_by(|(_, one), (_, next)| one == next) {
+        let members: Vec<_> = group.iter().map(|(member, _)| member.as_str()).collect();
+        let (_, problem) = group.first()?;
+        entries.push(format!("{}: {problem}", members.join(", ")));
+    }
+    Some(with_recover_arguments(&entries.join("; "), inputs))
+}
+
+/// Completes the command that a sidecar recommends, because a sidecar does not know the name of its Etcd. This depends
+/// only on the name of the command, which is API, and not on the wording around it.
+fn with_recover_arguments(problems: &str, inputs: &StatusInputs) -> String {
+    const COMMAND: &str = "kubectl druid recover";
+    let StatusInputs {
+        name, namespace, ..
+    } = inputs;
+    problems.replace(
+        COMMAND,
+        &format!("{COMMAND} {name} -n {namespace} --confirm --wait"),
+    )
+}
+
+/// Returns the start problems as a suffix for the message of a condition.
+pub(super) fn start_reports(inputs: &StatusInputs) -> String {
+    describe(inputs).map_or_else(String::new, |problems| format!("{SEPARATOR}{problems}"))
+}
+
+/// Returns the condition `AllMembersReady` of a cluster with a member that is not ready.
+pub(super) fn not_all_ready(inputs: &StatusInputs) -> Finding {
+    let message = format!("{SUMMARY}{}", start_reports(inputs));
+    Finding::new(Kind::AllMembersReady, Truth::False, REASON, message)
+}
+
+/// Returns the message of the Event `MemberNotStarted`, if `after` reports other start problems than the stored status.
+pub fn start_warning(inputs: &StatusInputs, after: &EtcdStatus) -> Option<String> {
+    let condition = find(after, Kind::AllMembersReady)?;
+    let stored = find(&inputs.previous, Kind::AllMembersReady);
+    let is_repeated = stored.is_some_and(|stored| stored.message == condition.message);
+    if condition.reason != REASON || is_repeated {
+        return None;
+    }
+    describe(inputs)
+}
+
+/// Returns the start problems without etcd-druid's summary, for display.
+pub fn not_started(status: &EtcdStatus) -> Option<&str> {
+    let message = &find(status, Kind::AllMembersReady)?.message;
+    message.strip_prefix(SUMMARY)?.strip_prefix(SEPARATOR)
+}
