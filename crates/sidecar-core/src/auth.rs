@@ -15,6 +15,7 @@ use druid_upgrade::etcd::version::Version;
 use druid_util::lines::excerpt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use thiserror::Error;
 
 /// The name of etcd's administrator, and of its role.
 pub const ROOT: &str = "root";
@@ -72,27 +73,45 @@ pub enum AuthStep {
     Disable,
 }
 
+/// Why no step leads to `spec.auth`.
+#[derive(Debug, Error)]
+pub enum AuthBlocker {
+    #[error("the password of {user} is not mounted")]
+    PasswordNotMounted { user: String },
+    #[error(
+        "user {user} was added with --no-password; disable authentication, and delete that user"
+    )]
+    UserWithoutPassword { user: String },
+}
+
 /// Returns the next step, or why there is none although the users differ from `desired`. `verify` checks a bcrypt hash.
 pub fn next_step(
     desired: &DesiredAuth,
     stored: &StoredUsers,
     mut verify: impl FnMut(&[u8], &Password) -> bool,
-) -> Result<Option<AuthStep>, String> {
+) -> Result<Option<AuthStep>, AuthBlocker> {
     if !desired.is_enabled {
-        let delete = stored
-            .users
-            .contains_key(OWN_USER)
-            .then(|| AuthStep::DeleteUser(OWN_USER.to_owned()));
-        return Ok(stored.is_enabled.then_some(AuthStep::Disable).or(delete));
+        if stored.is_enabled {
+            return Ok(Some(AuthStep::Disable));
+        }
+        let has_own_user = stored.users.contains_key(OWN_USER);
+        return Ok(has_own_user.then(|| AuthStep::DeleteUser(OWN_USER.to_owned())));
     }
+
     for name in [OWN_USER, ROOT] {
         let found = desired.credentials.iter().find(|it| it.0 == name).cloned();
-        let (name, password) =
-            found.ok_or_else(|| format!("the password of {name} is not mounted"))?;
+        let Some((name, password)) = found else {
+            return Err(AuthBlocker::PasswordNotMounted {
+                user: name.to_owned(),
+            });
+        };
         let Some(user) = stored.users.get(&name) else {
             return Ok(Some(AuthStep::AddUser(name, password)));
         };
-        let hash = user.password.as_ref().ok_or_else(|| format!("user {name} was added with --no-password; disable authentication, and delete that user"))?;
+        let Some(hash) = &user.password else {
+            return Err(AuthBlocker::UserWithoutPassword { user: name });
+        };
+
         // The password comes first, because a user must not get the role with a password that others may know.
         if !verify(hash, &password) {
             return Ok(Some(AuthStep::SetPassword(name, password)));
@@ -101,13 +120,13 @@ pub fn next_step(
             return Ok(Some(AuthStep::GrantRoot(name)));
         }
     }
-    let is_root = |name: &String| stored.users.get(name).is_some_and(|it| it.is_root);
-    let revoke = desired
-        .application_user
-        .clone()
-        .filter(is_root)
-        .map(AuthStep::RevokeRoot);
-    Ok(revoke.or((!stored.is_enabled).then_some(AuthStep::Enable)))
+
+    if let Some(name) = &desired.application_user
+        && stored.users.get(name).is_some_and(|user| user.is_root)
+    {
+        return Ok(Some(AuthStep::RevokeRoot(name.clone())));
+    }
+    Ok((!stored.is_enabled).then_some(AuthStep::Enable))
 }
 
 /// Returns the names of the users that accept the empty password. See [`druid_upgrade::auth`].

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_upgrade::etcd::member::MemberName;
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
 use super::lease::RunHistory;
 
@@ -59,43 +60,57 @@ pub enum PeerHistory {
     Unknown(MemberName, String),
 }
 
-/// Combines the histories of all peers. `founded` is the ID of the cluster that this member would bootstrap.
+/// Why it is unknown whether a peer has run.
+#[derive(Debug, Error)]
+enum UnknownHistory<'a> {
+    #[error("{0}")]
+    LeaseUnreadable(&'a str),
+    #[error("{0}")]
+    RequestFailed(&'a str),
+    #[error("its configuration lists different members")]
+    OtherConfiguration,
+}
+
+/// Combines the histories of all peers. `new_cluster` is the ID of the cluster that this member would bootstrap.
 pub fn others(
-    answered: &BTreeMap<MemberName, (PeerAnswer, RunHistory)>,
-    founded: ClusterId,
+    peers: &BTreeMap<MemberName, (PeerAnswer, RunHistory)>,
+    new_cluster: ClusterId,
 ) -> PeerHistory {
     let mut unknown = None;
-    for (member, (answered, lease)) in answered {
-        match ran(member, answered, lease, founded) {
+    for (member, (answer, lease)) in peers {
+        match has_run(member, answer, lease, new_cluster) {
             Ok(false) => {}
             Ok(true) => return PeerHistory::Ran(member.clone()),
-            Err(why) => unknown = Some(PeerHistory::Unknown(member.clone(), why)),
+            Err(error) => unknown = Some(PeerHistory::Unknown(member.clone(), error.to_string())),
         }
     }
     unknown.unwrap_or(PeerHistory::NeverRan)
 }
 
-/// Returns whether one peer has ever run, or the reason why that is unknown.
-fn ran(
+fn has_run<'a>(
     member: &MemberName,
-    answered: &PeerAnswer,
-    lease: &RunHistory,
-    founded: ClusterId,
-) -> Result<bool, String> {
+    answer: &'a PeerAnswer,
+    lease: &'a RunHistory,
+    new_cluster: ClusterId,
+) -> Result<bool, UnknownHistory<'a>> {
     match lease {
         // The Lease overrides the sidecar, because the volume may have been replaced.
         RunHistory::Before => return Ok(true),
-        RunHistory::Unknown(why) => return Err(why.clone()),
+        RunHistory::Unknown(why) => return Err(UnknownHistory::LeaseUnreadable(why)),
         RunHistory::Never | RunHistory::NotKept => {}
     }
-    match answered {
-        PeerAnswer::History(it) if it.member == *member && it.ran => Ok(true),
-        PeerAnswer::History(it) if it.member == *member && it.cluster != founded.to_string() => {
-            Err("its configuration lists different members".to_owned())
-        }
-        PeerAnswer::Nothing(why) => Err(why.clone()),
-        PeerAnswer::History(_) | PeerAnswer::CannotSay => Ok(false),
+
+    let history = match answer {
+        PeerAnswer::History(history) if history.member == *member => history,
+        // Another member has responded, or the sidecar cannot provide the history. The Lease alone decides.
+        PeerAnswer::History(_) | PeerAnswer::CannotSay => return Ok(false),
+        PeerAnswer::Nothing(why) => return Err(UnknownHistory::RequestFailed(why)),
+    };
+
+    if !history.ran && history.cluster != new_cluster.to_string() {
+        return Err(UnknownHistory::OtherConfiguration);
     }
+    Ok(history.ran)
 }
 
 #[cfg(test)]
@@ -104,7 +119,7 @@ mod tests {
 
     const OURS: ClusterId = ClusterId(0xab);
 
-    fn says(member: &str, cluster: &str, ran: bool) -> PeerAnswer {
+    fn response(member: &str, cluster: &str, ran: bool) -> PeerAnswer {
         PeerAnswer::History(History {
             member: member.into(),
             cluster: cluster.to_owned(),
@@ -125,22 +140,22 @@ mod tests {
         let ran = || PeerHistory::Ran("b".into());
         for (answered, lease, expected) in [
             (
-                says("b", "ab", false),
+                response("b", "ab", false),
                 RunHistory::Never,
                 PeerHistory::NeverRan,
             ),
-            (says("b", "ab", false), RunHistory::Before, ran()),
-            (says("b", "ab", false), unread(), unknown("503")),
-            (says("b", "ab", true), RunHistory::Never, ran()),
+            (response("b", "ab", false), RunHistory::Before, ran()),
+            (response("b", "ab", false), unread(), unknown("503")),
+            (response("b", "ab", true), RunHistory::Never, ran()),
             (
-                says("b", "cd", false),
+                response("b", "cd", false),
                 RunHistory::Never,
                 unknown("its configuration lists different members"),
             ),
             // A different member responds at that address.
-            (says("a", "ab", false), RunHistory::Before, ran()),
+            (response("a", "ab", false), RunHistory::Before, ran()),
             (
-                says("a", "ab", true),
+                response("a", "ab", true),
                 RunHistory::Never,
                 PeerHistory::NeverRan,
             ),
@@ -168,7 +183,7 @@ mod tests {
 
     #[test]
     fn response_round_trips() {
-        let PeerAnswer::History(history) = says("b", "ab", true) else {
+        let PeerAnswer::History(history) = response("b", "ab", true) else {
             panic!("expected a history");
         };
         let text = serde_json::to_vec(&history).unwrap();
@@ -191,7 +206,7 @@ mod tests {
                 "a".into(),
                 (PeerAnswer::Nothing(String::new()), RunHistory::Never),
             ),
-            ("b".into(), (says("b", "ab", true), RunHistory::Never)),
+            ("b".into(), (response("b", "ab", true), RunHistory::Never)),
             (
                 "c".into(),
                 (PeerAnswer::Nothing(String::new()), RunHistory::Never),

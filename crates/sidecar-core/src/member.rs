@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use druid_upgrade::etcd::cluster::{Alarm, Answer, Answered, ClusterState, Listed};
 use druid_upgrade::etcd::member::MemberName;
 use serde_json::Value;
+use thiserror::Error;
 
 /// One member's status and its view of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,15 +16,33 @@ pub struct MemberAnswer {
     alarms: Answered<Vec<Alarm>>,
 }
 
+/// Why a sidecar could not be queried. This does not imply that the member is unhealthy.
+#[derive(Debug, Error)]
+pub enum AnswerError {
+    #[error("invalid response from its sidecar: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("its sidecar did not report exactly one member")]
+    NotOneMember,
+    #[error("{message}")]
+    ApiServer { message: String },
+    #[error(
+        "its sidecar is not druid's and does not report member status; set spec.backup.image to the druid \
+         image, or specify the members with --endpoints"
+    )]
+    OtherSidecar,
+    #[error("its sidecar returned HTTP {0}")]
+    Status(u16),
+}
+
 /// Parses a `/member` response, which may have been proxied by the API server. The body is a JSON [`ClusterState`] with
 /// one member.
-///
-/// # Errors
-/// Returns why the sidecar could not be queried. This does not imply that the member is unhealthy.
 pub fn parse_answer(status: u16, body: &[u8]) -> Result<MemberAnswer, String> {
+    parse(status, body).map_err(|error| error.to_string())
+}
+
+fn parse(status: u16, body: &[u8]) -> Result<MemberAnswer, AnswerError> {
     if status == 200 {
-        let etcd: ClusterState = serde_json::from_slice(body)
-            .map_err(|error| format!("invalid response from its sidecar: {error}"))?;
+        let etcd: ClusterState = serde_json::from_slice(body)?;
         let mut members = etcd.members.into_values();
         return match (members.next(), members.next()) {
             (Some(member), None) => Ok(MemberAnswer {
@@ -31,27 +50,25 @@ pub fn parse_answer(status: u16, body: &[u8]) -> Result<MemberAnswer, String> {
                 membership: etcd.membership,
                 alarms: etcd.alarms,
             }),
-            (Some(_) | None, _) => Err("its sidecar did not report exactly one member".to_owned()),
+            (Some(_) | None, _) => Err(AnswerError::NotOneMember),
         };
     }
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     // The API server returns a message if the pod is unreachable or missing, or if access is forbidden.
     if let Some(message) = json["message"].as_str() {
-        return Err(message.to_owned());
+        return Err(AnswerError::ApiServer {
+            message: message.to_owned(),
+        });
     }
     if status == 404 {
-        return Err(
-            "its sidecar is not druid's and does not report member status; set spec.backup.image to the druid \
-             image, or specify the members with --endpoints"
-                .to_owned(),
-        );
+        return Err(AnswerError::OtherSidecar);
     }
-    Err(format!("its sidecar returned HTTP {status}"))
+    Err(AnswerError::Status(status))
 }
 
 /// Merges the responses. Returns `None` if there are none.
-pub fn merge(message: BTreeMap<MemberName, MemberAnswer>) -> Option<ClusterState> {
-    let mut all = message.into_iter();
+pub fn merge(answers: BTreeMap<MemberName, MemberAnswer>) -> Option<ClusterState> {
+    let mut all = answers.into_iter();
     let (name, first) = all.next()?;
     let mut joined = ClusterState {
         members: BTreeMap::from([(name, first.member)]),
@@ -134,7 +151,7 @@ mod tests {
 
     #[test]
     fn sidecar_error_is_not_an_unresponsive_member() {
-        let of = |status, body: &str| parse_answer(status, body.as_bytes()).unwrap_err();
+        let of = |status, body: &str| parse(status, body.as_bytes()).unwrap_err().to_string();
         let forbidden = json!({ "kind": "Status", "message": "pods \"main-0\" is forbidden" });
         assert_eq!(
             of(403, &forbidden.to_string()),

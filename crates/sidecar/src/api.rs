@@ -1,5 +1,6 @@
 //! The sidecar's HTTP routes. The responses are compatible with etcd-backup-restore.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,12 +27,14 @@ use tokio::sync::watch;
 
 use super::auth::service_gate::ServiceGate;
 use super::clients::Clients;
+use super::data::{DataError, DataVolume};
 use super::delegate::{self, Delegate};
 use super::initialization::{Initialization, StartRequest};
 use super::leadership::{Leadership, Refresh, stays_unknown};
 use super::metrics::SharedMetrics;
 use super::mounted_config::{MountedError, Source};
 use super::seed::Seed;
+use super::seed::wal_replay::IsolationError;
 use super::snapshot_error::{self, NoSnapshot};
 use super::snapshots::MemberSnapshots;
 
@@ -53,7 +56,21 @@ enum RenderError {
     )]
     NoList,
     #[error("cannot configure etcd to apply the WAL: {0}")]
-    Isolation(String),
+    Isolation(#[source] IsolationError),
+}
+
+#[derive(Debug, Error)]
+pub(crate) enum CapacityError {
+    #[error(transparent)]
+    Mounted(#[from] MountedError),
+    #[error(transparent)]
+    Data(#[from] DataError),
+}
+
+#[derive(Debug, PartialEq, Eq, Error)]
+#[error("final={value:?} is neither true nor false")]
+struct InvalidFinal {
+    value: String,
 }
 
 #[derive(Debug)]
@@ -111,7 +128,7 @@ impl Api {
             "/config" => self.config().await,
             "/config/mounted" => match self.source.text() {
                 Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),
-                Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+                Err(error) => internal_error(error),
             },
             "/metrics" => self.metrics().await,
             "/member" => self.member().await,
@@ -124,7 +141,7 @@ impl Api {
                     self.snapshot(request, async move |it| it.full(is_final).await)
                         .await
                 }
-                Err(why) => serve::text(StatusCode::BAD_REQUEST, why),
+                Err(error) => serve::text(StatusCode::BAD_REQUEST, format!("{error}\n")),
             },
             "/snapshot/delta" => self.snapshot(request, async |it| it.delta().await).await,
             "/snapshot/verify" => match parameter(query, "name") {
@@ -144,12 +161,10 @@ impl Api {
                 None => serve::text(StatusCode::BAD_REQUEST, INVALID_TARGET),
             },
             RESTORE_TEST_ROUTE => self.restore_test().await,
-            CAPACITY_ROUTE => to_response(
-                self.capacity()
-                    .await
-                    .map(|it| json!(it))
-                    .map_err(NoSnapshot::Failed),
-            ),
+            CAPACITY_ROUTE => match self.capacity().await {
+                Ok(capacity) => json(StatusCode::OK, &json!(capacity)),
+                Err(error) => internal_error(error),
+            },
             "/backup/access" => self.access().await,
             "/snapshot/latest" => self.latest(request).await,
             _ => serve::not_found(),
@@ -179,19 +194,19 @@ impl Api {
     /// Reports whether the backups are up to date.
     fn backup_healthz(&self) -> ServerResponse {
         let Some(snapshots) = &self.snapshots else {
-            let says = json!({"healthy": true, "says": "no backup store is configured"});
-            return json(StatusCode::OK, &says);
+            let body = json!({"healthy": true, "says": "no backup store is configured"});
+            return json(StatusCode::OK, &body);
         };
         let health = snapshots.health();
-        let status = if health.good {
+        let status = if health.is_healthy {
             StatusCode::OK
         } else {
             StatusCode::SERVICE_UNAVAILABLE
         };
         let body = json!({
-            "healthy": health.good,
-            "says": health.says,
-            "coveredAgeSeconds": health.age,
+            "healthy": health.is_healthy,
+            "says": health.message,
+            "coveredAgeSeconds": health.age_seconds,
         });
         json(status, &body)
     }
@@ -202,10 +217,10 @@ impl Api {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
         // A member with unreadable data can still test the backup.
-        let cluster = self.seed().blocking(|it, _| it.cluster()).await;
+        let cluster = self.data().cluster_id().await;
         let users = self
             .seed()
-            .blocking(|seed, _| Ok(replaced::users(&seed.dir)))
+            .blocking(|seed, _| Ok::<_, DataError>(replaced::users(&seed.dir)))
             .await;
         to_response(
             verifier
@@ -227,27 +242,36 @@ impl Api {
             let why = "this member is not the leader; send the request to the leader's sidecar\n";
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, why);
         }
-        let test = async {
-            let uploaded = snapshots.uploaded().await?;
-            let cluster = self.seed().blocking(|it, _| it.cluster()).await;
-            let cluster = cluster.map_err(NoSnapshot::Failed)?;
-            let database_bytes = self.capacity().await.map_err(NoSnapshot::Failed)?.database;
-            verifier
-                .compare(self.clients.local(), cluster, database_bytes, uploaded)
-                .await
+
+        let uploaded = match snapshots.uploaded().await {
+            Ok(revision) => revision,
+            Err(error) => return to_response(Err(error)),
         };
+        let cluster = match self.data().cluster_id().await {
+            Ok(cluster) => cluster,
+            Err(error) => return internal_error(error),
+        };
+        let database_bytes = match self.capacity().await {
+            Ok(capacity) => capacity.database,
+            Err(error) => return internal_error(error),
+        };
+
+        let test = verifier.compare(self.clients.local(), cluster, database_bytes, uploaded);
         to_response(Box::pin(test).await)
     }
 
-    pub(super) async fn capacity(&self) -> Result<Capacity, String> {
-        let config = self.source.member_config().map_err(|it| it.to_string())?;
-        self.seed()
-            .blocking(move |it, _| it.capacity(&config))
-            .await
+    pub(super) async fn capacity(&self) -> Result<Capacity, CapacityError> {
+        let config = self.source.member_config()?;
+        let capacity = self.seed().blocking(move |seed, _| seed.capacity(&config));
+        Ok(capacity.await?)
+    }
+
+    fn data(&self) -> &DataVolume {
+        &self.initialization.initializer().data
     }
 
     pub(super) fn seed(&self) -> &Arc<Seed> {
-        &self.initialization.parts().seed
+        &self.initialization.initializer().seed
     }
 
     /// Checks the store's access settings locally. All members use the same store.
@@ -268,7 +292,7 @@ impl Api {
             match self.delegate.try_forward("/snapshot/latest").await {
                 Ok(answer) => return answer,
                 Err(why) => tracing::info!(
-                    why,
+                    why = why.to_string(),
                     "forwarding to the leader failed; listing the store locally"
                 ),
             }
@@ -283,7 +307,7 @@ impl Api {
         let seen = observe::etcd(&[(name, local)], MEMBER_TIMEOUT).await;
         match serde_json::to_value(&seen) {
             Ok(seen) => json(StatusCode::OK, &seen),
-            Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+            Err(error) => internal_error(error),
         }
     }
 
@@ -297,9 +321,9 @@ impl Api {
 
     /// Reports the content of the data directory for the preflight checks of an upgrade to 3.6.
     async fn member_files(&self) -> ServerResponse {
-        match self.initialization.member_files().await {
+        match self.data().member_files().await {
             Ok(files) => json(StatusCode::OK, &json!(files)),
-            Err(why) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{why}\n")),
+            Err(error) => internal_error(error),
         }
     }
 
@@ -329,9 +353,14 @@ impl Api {
     /// Reports to a peer whether the local member has ever run, and whether its data reaches the revision `reaches`.
     async fn history(&self, query: &str) -> ServerResponse {
         let revision = parameter(query, "reaches").and_then(|it| Revision::new(it.parse().ok()?));
-        match self.initialization.history(revision).await {
+        match self
+            .initialization
+            .initializer()
+            .own_history(revision)
+            .await
+        {
             Ok(history) => json(StatusCode::OK, &json!(history)),
-            Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+            Err(error) => internal_error(error),
         }
     }
 
@@ -348,7 +377,7 @@ impl Api {
                     Some(age) => it.set(Gauge::Rpo, age.as_secs_f64()),
                     None => it.omit(Gauge::Rpo),
                 }
-                match health.age {
+                match health.age_seconds {
                     Some(age) => it.set(Gauge::CoveredAge, age),
                     None => it.omit(Gauge::CoveredAge),
                 }
@@ -362,14 +391,18 @@ impl Api {
             Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),
             Err(error) => {
                 tracing::error!(%error, "rendering the etcd configuration failed");
-                serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n"))
+                internal_error(error)
             }
         }
     }
 
     async fn render(&self) -> Result<String, RenderError> {
         let config = self.source.member_config()?;
-        let seen = self.initialization.parts().peers_to_render(&config).await;
+        let seen = self
+            .initialization
+            .initializer()
+            .peers_to_render(&config)
+            .await;
         let seen = seen.ok_or(RenderError::NoList)?;
         let rendered = config.file.render(&config.name, &seen);
         let rendered = rendered.map_err(|error| self.source.error(error))?;
@@ -448,6 +481,10 @@ fn to_response(answer: Result<Value, NoSnapshot>) -> ServerResponse {
     }
 }
 
+fn internal_error(error: impl Display) -> ServerResponse {
+    serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n"))
+}
+
 fn json(status: StatusCode, body: &Value) -> ServerResponse {
     serve::reply(status, JSON, body.to_string())
 }
@@ -468,11 +505,13 @@ fn mode(query: &str) -> Mode {
 }
 
 /// Parses the `final` parameter like Go's `strconv.ParseBool`.
-fn is_final(query: &str) -> Result<bool, String> {
+fn is_final(query: &str) -> Result<bool, InvalidFinal> {
     match parameter(query, "final") {
         Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),
         None | Some("" | "0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
-        Some(other) => Err(format!("final={other:?} is neither true nor false\n")),
+        Some(other) => Err(InvalidFinal {
+            value: other.to_owned(),
+        }),
     }
 }
 

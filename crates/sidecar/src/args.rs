@@ -285,7 +285,9 @@ useEtcdWrapper: true
             assert!(args.secondary_backup_sync_enabled);
         }
         let missing = ["druid", "server", "--config-file=/nonexistent"];
-        let message = super::super::argv(missing.map(Into::into).into()).unwrap_err();
+        let message = super::super::argv(missing.map(Into::into).into())
+            .unwrap_err()
+            .to_string();
         assert!(message.contains("/nonexistent"), "{message}");
     }
 }

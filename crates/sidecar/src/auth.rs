@@ -6,23 +6,30 @@
 pub(crate) mod service_gate;
 
 use std::collections::BTreeMap;
-use std::error::Error;
+use std::convert::Infallible;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use druid_backup_core::CopyError;
 use druid_backup_core::auth::StoredUsers;
 use druid_common::files::read_at::FileAt;
 use druid_sidecar_core::auth::{
-    AuthProgress, AuthReport, AuthStep, Credentials, DesiredAuth, OWN_USER, Password, REPORT, ROOT,
-    empty_passwords, next_step,
+    AuthBlocker, AuthProgress, AuthReport, AuthStep, Credentials, DesiredAuth, OWN_USER, Password,
+    REPORT, ROOT, empty_passwords, next_step,
 };
 use druid_sidecar_core::lease::{LeaseState, RunHistory, START};
 use serde_json::json;
+use thiserror::Error;
+use tokio::task::JoinError;
 use tokio::time::{Instant, sleep};
 
 use super::Shared;
+use super::api_server::ApiError;
+use super::blocking::blocking;
 use super::leadership::Leadership;
 use super::leases::DEADLINE;
+use super::mounted_config::MountedError;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// etcd commits its database every 100 ms.
@@ -30,7 +37,26 @@ const INTERVAL_AFTER_STEP: Duration = Duration::from_millis(300);
 /// An unchanged report is repeated, because the Lease may have been recreated.
 const REPORT_INTERVAL: Duration = Duration::from_mins(1);
 
-type Fallible<T> = Result<T, Box<dyn Error + Send + Sync>>;
+/// Why a round could not check or report the users.
+#[derive(Debug, Error)]
+enum AuthError {
+    #[error("the users are changing")]
+    UsersChanging,
+    #[error("several members require Leases")]
+    NoLeases,
+    #[error(transparent)]
+    OpenDatabase(#[from] io::Error),
+    #[error(transparent)]
+    ReadDatabase(#[from] CopyError<io::Error, Infallible>),
+    #[error(transparent)]
+    Etcd(#[from] druid_etcd::Error),
+    #[error(transparent)]
+    Mounted(#[from] MountedError),
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
+}
 
 #[derive(Clone, Debug, clap::Args)]
 #[expect(clippy::struct_field_names, reason = "the names of flags")]
@@ -69,19 +95,24 @@ type Verified = BTreeMap<(Vec<u8>, Password), bool>;
 struct Inspection {
     stored: StoredUsers,
     empty_passwords: Option<String>,
-    step: Result<Option<AuthStep>, String>,
+    step: Result<Option<AuthStep>, AuthBlocker>,
     verified: Verified,
 }
 
 impl Inspection {
     /// Blocks.
-    fn of(database: &Path, desired: Option<&DesiredAuth>, earlier: &Verified) -> Fallible<Self> {
-        let read = || Fallible::Ok(StoredUsers::of_database(&FileAt::open(database)?)?);
+    fn read(
+        database: &Path,
+        desired: Option<&DesiredAuth>,
+        earlier: &Verified,
+    ) -> Result<Self, AuthError> {
         // Database pages have no checksums, so a page that was reused during the read is detected by reading twice.
-        let (stored, mut verified) = (read()?, Verified::new());
-        if stored != read()? {
-            return Err("the users are changing".into());
+        let stored = read_users(database)?;
+        if stored != read_users(database)? {
+            return Err(AuthError::UsersChanging);
         }
+
+        let mut verified = Verified::new();
         let mut verify = |hash: &[u8], password: &Password| {
             let compute =
                 || bcrypt::verify(&password.0, &String::from_utf8_lossy(hash)).unwrap_or(false);
@@ -98,6 +129,10 @@ impl Inspection {
     }
 }
 
+fn read_users(database: &Path) -> Result<StoredUsers, AuthError> {
+    Ok(StoredUsers::of_database(&FileAt::open(database)?)?)
+}
+
 pub(super) async fn run(shared: Shared, args: AuthArgs) {
     let mut leadership = shared.leadership.clone();
     let mut watcher = AuthWatcher {
@@ -108,7 +143,7 @@ pub(super) async fn run(shared: Shared, args: AuthArgs) {
     };
     loop {
         let pause = watcher.round().await.unwrap_or_else(|error| {
-            tracing::debug!(error, "checking etcd's users failed");
+            tracing::debug!(%error, "checking etcd's users failed");
             INTERVAL
         });
         tokio::select! { () = sleep(pause) => {} Ok(()) = leadership.changed() => {} }
@@ -124,8 +159,9 @@ struct AuthWatcher {
 
 impl AuthWatcher {
     /// Executes at most one step, and returns the pause before the next round.
-    async fn round(&mut self) -> Fallible<Duration> {
-        let (found, local) = (self.inspect().await?, self.shared.clients.local());
+    async fn round(&mut self) -> Result<Duration, AuthError> {
+        let found = self.inspect().await?;
+        let local = self.shared.clients.local();
         if found.stored.users.is_empty() && self.args.auth_enabled.is_none() {
             return self.publish(None).await.map(|()| INTERVAL);
         }
@@ -139,7 +175,7 @@ impl AuthWatcher {
         match (local.local_revision(DEADLINE).await, found.step) {
             (Err(error), _) if error.is_access_denied() => report.progress = AuthProgress::Denied,
             (Err(error), _) => return Err(error.into()),
-            (_, Err(why)) => report.progress = AuthProgress::Failed(why),
+            (_, Err(blocker)) => report.progress = AuthProgress::Failed(blocker.to_string()),
             (_, Ok(None)) => report.progress = AuthProgress::Applied,
             (_, Ok(Some(step))) => {
                 let is_leader = *self.shared.leadership.borrow() == Leadership::Leads;
@@ -161,8 +197,9 @@ impl AuthWatcher {
     }
 
     /// Reloads the passwords, and compares the database with them.
-    async fn inspect(&mut self) -> Fallible<Inspection> {
-        let (clients, credentials) = (&self.shared.clients, self.args.credentials());
+    async fn inspect(&mut self) -> Result<Inspection, AuthError> {
+        let clients = &self.shared.clients;
+        let credentials = self.args.credentials();
         if let Some((login, credentials)) = clients.login.as_ref().zip(credentials.clone()) {
             login.replace(credentials);
         }
@@ -175,20 +212,17 @@ impl AuthWatcher {
                 credentials,
                 application_user: self.args.auth_application_user.clone(),
             });
-        let (database, earlier) = (
-            clients.database.clone().unwrap_or_default(),
-            self.verified.clone(),
-        );
-        let mut found = tokio::task::spawn_blocking(move || {
-            Inspection::of(&database, desired.as_ref(), &earlier)
-        })
-        .await??;
+        let database = clients.database.clone().unwrap_or_default();
+        let earlier = self.verified.clone();
+        let mut found =
+            blocking(move || Inspection::read(&database, desired.as_ref(), &earlier)).await?;
         self.verified = std::mem::take(&mut found.verified);
         Ok(found)
     }
 
-    async fn peers(&self) -> Fallible<Vec<Option<AuthReport>>> {
-        let (config, mut reports) = (self.shared.source.member_config()?, Vec::new());
+    async fn peers(&self) -> Result<Vec<Option<AuthReport>>, AuthError> {
+        let config = self.shared.source.member_config()?;
+        let mut reports = Vec::new();
         // The members of the other Etcd of a move have no credentials.
         reports.extend(
             self.shared
@@ -200,11 +234,7 @@ impl AuthWatcher {
                 .map(|_| None),
         );
         for name in config.file.others(&config.name, None).keys() {
-            let api = self
-                .shared
-                .leases
-                .api()
-                .ok_or("several members require Leases")?;
+            let api = self.shared.leases.api().ok_or(AuthError::NoLeases)?;
             let lease = api.lease(&name.0, DEADLINE).await?;
             if LeaseState::of(&lease).ran() == RunHistory::Before {
                 reports.push(AuthReport::from_lease(&lease));
@@ -213,7 +243,7 @@ impl AuthWatcher {
         Ok(reports)
     }
 
-    async fn publish(&mut self, report: Option<AuthReport>) -> Fallible<()> {
+    async fn publish(&mut self, report: Option<AuthReport>) -> Result<(), AuthError> {
         let is_current = |(published, at): &(_, Instant)| {
             *published == report && (report.is_none() || at.elapsed() < REPORT_INTERVAL)
         };

@@ -27,20 +27,21 @@ use super::Shared;
 use super::args::Args;
 use super::backups::StoreBackups;
 use super::bootstrap::Bootstrap;
-use super::restorer::{Restorer, create_dir};
+use super::private_dir::{CreateDirError, create_private_dir};
+use super::restorer::Restorer;
 use super::secondary::{self, Secondary};
 use super::snapshot_metrics;
 use super::snapshots::{self, Deadlines, MemberSnapshots};
 use super::verifier::Verifier;
 
 #[derive(Debug, Error)]
-pub enum StoredError {
+pub enum BackupServicesError {
     #[error(transparent)]
     Store(#[from] OpenError),
     #[error(transparent)]
     Snapshots(#[from] SnapshotArgsError),
     #[error("--snapstore-temp-directory {0}")]
-    Temporary(String),
+    Temporary(#[source] CreateDirError),
 }
 
 /// The services that exist only if a backup store is configured.
@@ -58,7 +59,7 @@ pub(super) fn restorer(
     args: &Args,
     dir: DataDir,
     writer: Option<String>,
-) -> Result<Restorer, StoredError> {
+) -> Result<Restorer, BackupServicesError> {
     let flags = args.store.flags().with_keys(args.encryption.keys());
     let own_store = flags
         .provider
@@ -78,7 +79,7 @@ pub(super) fn services(
     restorer: Restorer,
     bootstrap: Option<Bootstrap>,
     tasks: &mut JoinSet<()>,
-) -> Result<BackupServices, StoredError> {
+) -> Result<BackupServices, BackupServicesError> {
     let Some((provider, location)) = args.store.flags().provider.zip(restorer.own_store.clone())
     else {
         tracing::info!("no backup store is configured; snapshots and restores are disabled");
@@ -88,7 +89,7 @@ pub(super) fn services(
         writer: restorer.writer.clone(),
         ..options(args, provider, &location)?
     };
-    create_dir(&options.temporary).map_err(StoredError::Temporary)?;
+    create_private_dir(&options.temporary).map_err(BackupServicesError::Temporary)?;
     tracing::info!(store = location.address, prefix = %location.prefix, "backup store configured");
     let clients = Arc::clone(&shared.clients);
     let etcd = Arc::new(move || clients.local());
@@ -171,7 +172,7 @@ fn options(
     args: &Args,
     provider: Provider,
     location: &Location,
-) -> Result<SnapshotterOptions, StoredError> {
+) -> Result<SnapshotterOptions, BackupServicesError> {
     let temporary = args.store.temporary().to_owned();
     let prefix = location.prefix.clone();
     let now = clock::now();

@@ -5,17 +5,44 @@ use druid_backup::restore::read::{self, ReadError};
 use druid_backup_core::history::History;
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::restorable::coverage_by_name;
-use druid_backup_core::timeline::TimelineSelector;
+use druid_backup_core::timeline::{SelectError, TimelineSelector};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::continuity::{self, LocalHistory, TaskHold};
 use druid_sidecar_core::initialize::Store;
 use druid_store::location::Location;
+use thiserror::Error;
 use tokio::runtime::Handle;
+use tokio::task::JoinError;
 
-use super::bootstrap::Bootstrap;
-use super::data::blocking;
-use super::restorer::{RestoreRequest, Restorer, Target, create_dir, list};
+use super::blocking::blocking;
+use super::bootstrap::{Bootstrap, BootstrapError};
+use super::private_dir::create_private_dir;
+use super::restorer::{ListError, RestoreRequest, RestoredMember, Restorer, RestorerError, list};
+
+/// Why a comparison with the store or a restore failed.
+#[derive(Debug, Error)]
+pub(crate) enum BackupsError {
+    #[error(transparent)]
+    List(#[from] ListError),
+    #[error(transparent)]
+    Timeline(#[from] SelectError),
+    #[error(transparent)]
+    ReadSnapshot(#[from] ReadError),
+    #[error(transparent)]
+    Restore(#[from] RestorerError),
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
+}
+
+/// Why no timeline of the store is known to be this cluster's.
+#[derive(Debug, Error)]
+enum ContestedStore {
+    #[error("{0} in kubectl druid restore")]
+    Timeline(#[from] SelectError),
+    #[error(transparent)]
+    Bootstrap(#[from] BootstrapError),
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct StoreBackups {
@@ -27,17 +54,14 @@ pub(crate) struct StoreBackups {
 impl StoreBackups {
     /// Lists the store and returns its latest revision.
     pub(crate) async fn newest(&self) -> Store {
-        let left = self
-            .restorer
-            .dir
-            .left_in_store()
-            .map_err(|error| error.to_string());
-        match (list(&self.location).await, left) {
-            (Ok(listing), Ok(left)) => match self.own_timeline(&listing) {
-                Ok(listing) => without_skipped_revisions(store_state(&listing), left),
-                Err(why) => Store::Contested(why),
+        let skipped_up_to = self.restorer.dir.left_in_store();
+        match (list(&self.location).await, skipped_up_to) {
+            (Ok(listing), Ok(skipped_up_to)) => match self.own_timeline(&listing) {
+                Ok(listing) => without_skipped_revisions(store_state(&listing), skipped_up_to),
+                Err(error) => Store::Contested(error.to_string()),
             },
-            (Err(why), _) | (_, Err(why)) => Store::Unknown(why),
+            (Err(error), _) => Store::Unknown(error.to_string()),
+            (_, Err(error)) => Store::Unknown(error.to_string()),
         }
     }
 
@@ -46,42 +70,40 @@ impl StoreBackups {
         &self,
         local: LocalHistory,
         hold: Option<TaskHold>,
-    ) -> Result<History, String> {
+    ) -> Result<History, BackupsError> {
         let Ok(listing) = self.own_timeline(&list(&self.location).await?) else {
             return Ok(History::Other);
         };
-        let (this, runtime) = (self.clone(), Handle::current());
-        blocking(move || this.compare(&runtime, &listing, &local, hold)).await
+
+        let backups = self.clone();
+        let runtime = Handle::current();
+        blocking(move || Ok(backups.compare(&runtime, &listing, &local, hold)?)).await
     }
 
     /// Restores on a new timeline. The old data directory is moved aside only once the new one is backed up.
     pub(crate) async fn restore(
         &self,
-        target: Target,
+        member: RestoredMember,
         request: RestoreRequest,
-    ) -> Result<RestoreReport, String> {
-        let (wanted, writer) = (
-            request.timeline.map(TimelineSelector),
-            self.restorer.writer.as_deref(),
-        );
-        let listing = list(&self.location).await?.select(wanted, writer);
-        let listing = listing.map_err(|error| error.to_string())?;
+    ) -> Result<RestoreReport, BackupsError> {
+        let wanted = request.timeline.map(TimelineSelector);
+        let writer = self.restorer.writer.as_deref();
+        let listing = list(&self.location).await?.select(wanted, writer)?;
+
         let Self {
             location, restorer, ..
         } = self.clone();
         blocking(move || {
-            restorer.restore(&location, &listing, &target, request, ForkLimits::default())
+            Ok(restorer.restore(&location, &listing, &member, request, ForkLimits::default())?)
         })
         .await
     }
 
     /// Selects the timeline that the member may restore without an order.
-    fn own_timeline(&self, listing: &Listing) -> Result<Listing, String> {
-        let listing = listing.select(None, self.restorer.writer.as_deref());
-        let listing = listing.map_err(|error| format!("{error} in kubectl druid restore"))?;
+    fn own_timeline(&self, listing: &Listing) -> Result<Listing, ContestedStore> {
+        let listing = listing.select(None, self.restorer.writer.as_deref())?;
         if let Some(bootstrap) = &self.bootstrap {
-            let checked = bootstrap.check_own_store(&listing);
-            checked.map_err(|error| error.to_string())?;
+            bootstrap.check_own_store(&listing)?;
         }
         Ok(listing)
     }
@@ -94,8 +116,11 @@ impl StoreBackups {
         hold: Option<TaskHold>,
     ) -> Result<History, ReadError> {
         let Restorer { spool, writer, .. } = &self.restorer;
-        if let Err(error) = create_dir(spool) {
-            tracing::warn!(error, "creating --restoration-temp-snapshots-dir failed");
+        if let Err(error) = create_private_dir(spool) {
+            tracing::warn!(
+                error = error.to_string(),
+                "creating --restoration-temp-snapshots-dir failed"
+            );
         }
         let read = |object: &Object, at| {
             match read::fingerprint_at(runtime, &self.location.store, object, Some(at), spool) {

@@ -20,8 +20,9 @@ use druid_upgrade::etcd::version::Minor;
 use jiff::Timestamp;
 use thiserror::Error;
 use tokio::runtime::Handle;
+use tokio::task::JoinError;
 
-use super::restorer::{RestoreRequest, Restorer, RestorerError, Target, list};
+use super::restorer::{ListError, RestoreRequest, RestoredMember, Restorer, RestorerError, list};
 
 /// etcd preallocates two WAL segments of 64 MB.
 const WAL_BYTES: u64 = 128_000_000;
@@ -61,6 +62,8 @@ pub(crate) struct BootstrapArgs {
 
 #[derive(Debug, Error)]
 pub(super) enum BootstrapError {
+    #[error("none is configured")]
+    NoSource,
     #[error(
         "the source store is this cluster's own backup store; give the new cluster a different prefix"
     )]
@@ -74,7 +77,7 @@ pub(super) enum BootstrapError {
     #[error(transparent)]
     File(#[from] StoreSelectionError),
     #[error("{0}; check its credentials and endpoint")]
-    Unreadable(String),
+    Unreadable(#[source] ListError),
     #[error("no snapshots found; check the container and the prefix of the source store")]
     Empty,
     #[error(transparent)]
@@ -89,6 +92,8 @@ pub(super) enum BootstrapError {
     Volume { needed: u64, free: u64 },
     #[error(transparent)]
     Restore(RestorerError),
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
 }
 
 #[derive(Clone, Debug)]
@@ -179,7 +184,7 @@ impl Bootstrap {
     /// Creates the data directory. Must run on a blocking thread of the runtime.
     pub(super) fn run(
         &self,
-        member: &Target,
+        member: &RestoredMember,
         quota: Option<u64>,
     ) -> Result<RestoreReport, BootstrapError> {
         let (source, listing) = Handle::current().block_on(self.open())?;

@@ -23,6 +23,8 @@ pub enum ClientsError {
     },
     #[error("--endpoints is empty; specify the client URL of the local member")]
     None,
+    #[error("a member has no client URL")]
+    NoClientUrl,
     #[error("--etcd-username and --etcd-password must be set together")]
     Login,
     #[error(transparent)]
@@ -128,10 +130,10 @@ impl Clients {
         &self,
         urls: &[String],
         deadline: Duration,
-    ) -> Result<Client, String> {
-        let mut last = Err("a member has no client URL".to_owned());
+    ) -> Result<Client, ClientsError> {
+        let mut last = Err(ClientsError::NoClientUrl);
         for url in urls {
-            let client = self.at(url).map_err(|error| error.to_string())?;
+            let client = self.at(url)?;
             if urls.len() == 1 || client.status(deadline).await.is_ok() {
                 return Ok(client);
             }

@@ -38,7 +38,7 @@ Example:
   druid compact s3://bucket/etcd-main")]
 pub struct Args {
     #[command(flatten)]
-    at: StoreSelection,
+    store: StoreSelection,
     /// Temporary directory with space for the uncompressed database. Default: the system's temporary directory.
     #[arg(long, alias = "restoration-temp-snapshots-dir", value_name = "DIR")]
     temp_dir: Option<PathBuf>,
@@ -160,7 +160,7 @@ async fn compact_latest(args: Args) -> Result<(Compacted, Leases), Error> {
     } else {
         Leases::new(None)
     };
-    let location = keep_recipients("compact", args.at.open()?).await?;
+    let location = keep_recipients("compact", args.store.open()?).await?;
     let namespace = std::env::var("POD_NAMESPACE").ok();
     let writer = namespace.and_then(|it| writer(&it, &args.full_snapshot_lease_name));
     let listing = location

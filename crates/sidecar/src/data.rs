@@ -1,9 +1,14 @@
-//! Runs the data directory operations on blocking threads, so that they do not stall the HTTP server.
+//! Asynchronous access to the member's data directory, and to the records on its volume.
+//!
+//! **Invariant:** nothing in this module deletes etcd's keys. [`DataVolume::move_aside`] and [`DataVolume::rebuild`]
+//! keep the old directory under another name. [`DataVolume::make_single_member`] and
+//! [`DataVolume::clear_removal_marks`] work in place, and change only the membership.
+//!
+//! This module makes no decision. [`druid_etcd::data_dir`] describes the files, and how a swap survives a crash.
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
-use std::fs;
 use std::path::PathBuf;
+use std::{fs, io};
 
 use druid_common::clock;
 use druid_etcd::data_dir::inspect::{MembershipHistory, RaftStateError};
@@ -21,247 +26,311 @@ use druid_sidecar_core::shared::VolumeRecord;
 use druid_sidecar_core::{fence, set_back};
 use druid_upgrade::etcd::member::MemberId;
 use druid_upgrade::etcd::member_files::MemberFiles;
+use thiserror::Error;
+use tokio::sync::Mutex;
+use tokio::task::JoinError;
+
+use super::blocking::blocking;
 
 /// The report of a restore, relative to the data directory. It outlasts a restart while the API server is down.
 const RESTORE_REPORT: &str = "member/restore_report";
 
+/// Why an operation on the volume failed.
+#[derive(Debug, Error)]
+pub(crate) enum DataError {
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Rebuild(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    SingleMember(Box<dyn std::error::Error + Send + Sync>),
+    #[error("{0}")]
+    MemberFiles(String),
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
+}
+
 /// The data directory, and the volume that it is on.
 #[derive(Clone, Debug)]
-pub(crate) struct OnDisk {
+pub(crate) struct DataVolume {
     dir: DataDir,
     namespace: Option<String>,
 }
 
-impl OnDisk {
+impl DataVolume {
     /// `namespace` is `POD_NAMESPACE`. Without it, the volume's owner is not checked.
     pub(crate) fn new(dir: DataDir, namespace: Option<String>) -> Self {
         Self { dir, namespace }
     }
 
-    /// Returns the volume's owner, and claims a volume that has none.
-    pub(crate) async fn volume(&self) -> Result<Volume, String> {
-        let Self { dir, namespace } = self.clone();
-        blocking(move || volume(&dir, namespace.as_deref())).await
+    async fn run<T: Send + 'static, E: Into<DataError>>(
+        &self,
+        work: impl FnOnce(&DataDir) -> Result<T, E> + Send + 'static,
+    ) -> Result<T, DataError> {
+        let dir = self.dir.clone();
+        blocking(move || work(&dir).map_err(Into::into)).await
     }
 
+    /// Serializes the work of unauthenticated routes that read the entire WAL.
+    async fn run_serialized<T: Send + 'static, E: Into<DataError>>(
+        &self,
+        work: impl FnOnce(&DataDir) -> Result<T, E> + Send + 'static,
+    ) -> Result<T, DataError> {
+        static WAL_READER: Mutex<()> = Mutex::const_new(());
+
+        let guard = WAL_READER.lock().await;
+        self.run(move |dir| {
+            // The thread owns the guard, because the work continues after the client has disconnected.
+            let _guard = guard;
+            work(dir)
+        })
+        .await
+    }
+}
+
+/// Inspection of etcd's data.
+impl DataVolume {
     /// Runs the cheap checks, and the expensive checks that `probes` requests.
-    pub(crate) async fn inspect(&self, probes: &[Probe]) -> Result<Data, String> {
-        let (dir, probes) = (self.dir.clone(), probes.to_vec());
-        blocking(move || {
+    pub(crate) async fn inspect(&self, probes: &[Probe]) -> Result<Data, DataError> {
+        let probes = probes.to_vec();
+        self.run(move |dir| {
             // The swap of the previous attempt may have failed halfway.
             dir.finish_swap(clock::now())?;
-            Ok::<_, DataDirError>(dir.inspect(&probes)?.data)
+            dir.inspect(&probes).map(|inspection| inspection.data)
         })
         .await
     }
 
-    /// Moves the directory aside if it exists, and returns its new path.
-    pub(crate) async fn move_aside(&self) -> Result<Option<PathBuf>, String> {
-        let dir = self.dir.clone();
-        let now = clock::now();
-        blocking(move || dir.move_aside(now)).await
-    }
-
     /// Returns the revision that a rebuild would reach.
-    pub(crate) async fn rebuilt(&self) -> Result<OnDemand<Revision>, String> {
-        let dir = self.dir.clone();
-        blocking(move || dir.rebuilt()).await
-    }
-
-    /// Creates a new WAL for the database, and returns the new path of the old directory.
-    pub(crate) async fn rebuild(&self) -> Result<Option<PathBuf>, String> {
-        let dir = self.dir.clone();
-        let now = clock::now();
-        blocking(move || dir.rebuild(now)).await
+    pub(crate) async fn revision_after_rebuild(&self) -> Result<OnDemand<Revision>, DataError> {
+        self.run(DataDir::rebuilt).await
     }
 
     /// Returns whether the member was ever part of a cluster. Safe while etcd runs.
-    pub(crate) async fn past(&self) -> Result<MembershipHistory, String> {
-        let dir = self.dir.clone();
-        blocking(move || dir.past()).await
+    pub(crate) async fn membership_history(&self) -> Result<MembershipHistory, DataError> {
+        self.run(DataDir::past).await
     }
 
     /// Describes the end of the data, which reaches `reached` with its WAL.
     pub(crate) async fn local_history(
         &self,
         reached: Revision,
-    ) -> Result<Option<LocalHistory>, String> {
-        let dir = self.dir.clone();
-        blocking(move || dir.local_history(reached)).await
+    ) -> Result<Option<LocalHistory>, DataError> {
+        self.run(move |dir| dir.local_history(reached)).await
     }
 
     /// Returns whether the data reaches a revision, or `None` without usable data. Safe while etcd runs.
-    pub(crate) async fn reaches(&self, revision: Revision) -> Result<Option<bool>, String> {
-        let dir = self.dir.clone();
-        one_at_a_time(move || dir.reaches(revision)).await
+    pub(crate) async fn reaches(&self, revision: Revision) -> Result<Option<bool>, DataError> {
+        self.run_serialized(move |dir| dir.reaches(revision)).await
     }
 
     /// Returns the member ID and the cluster ID in the WAL.
-    pub(crate) async fn owner(&self) -> Result<Option<(MemberId, ClusterId)>, String> {
-        let dir = self.dir.clone();
-        blocking(move || dir.owner()).await
+    pub(crate) async fn owner(&self) -> Result<Option<(MemberId, ClusterId)>, DataError> {
+        self.run(DataDir::owner).await
+    }
+
+    /// Returns the cluster ID in the WAL. Safe while etcd runs.
+    pub(crate) async fn cluster_id(&self) -> Result<Option<ClusterId>, DataError> {
+        self.run(cluster_id).await
     }
 
     /// Returns whether etcd last exited because the WAL lacks entries that the member had acknowledged.
-    pub(crate) async fn is_set_back(&self) -> Result<bool, String> {
-        let path = self.dir.file(set_back::MARKER);
-        blocking(move || path.try_exists()).await
-    }
-
-    /// Returns the report of the restore that created the data, until it is published.
-    pub(crate) async fn unpublished_restore(&self) -> Option<RestoreReport> {
-        let path = self.dir.file(RESTORE_REPORT);
-        serde_json::from_slice(&blocking(|| fs::read(path)).await.ok()?).ok()
-    }
-
-    pub(crate) async fn set_unpublished_restore(
-        &self,
-        report: Option<RestoreReport>,
-    ) -> Result<(), String> {
-        let path = self.dir.file(RESTORE_REPORT);
-        blocking(move || match report {
-            Some(report) => fs::write(path, serde_json::json!(report).to_string()),
-            None => fs::remove_file(path),
-        })
-        .await
+    pub(crate) async fn is_set_back(&self) -> Result<bool, DataError> {
+        self.run(|dir| dir.file(set_back::MARKER).try_exists())
+            .await
     }
 
     /// Returns what etcd 3.6 would find in the directory. Safe while etcd runs.
-    pub(crate) async fn member_files(&self) -> Result<MemberFiles, String> {
-        let dir = self.dir.clone();
-        one_at_a_time(move || dir.member_files()).await
-    }
-
-    /// Clears the marks of live members that its database lists as removed. Returns those members.
-    pub(crate) async fn clear_removal_marks(&self) -> Result<BTreeSet<MemberId>, String> {
-        let dir = self.dir.clone();
-        blocking(move || dir.clear_removal_marks()).await
+    pub(crate) async fn member_files(&self) -> Result<MemberFiles, DataError> {
+        self.run_serialized(|dir| dir.member_files().map_err(DataError::MemberFiles))
+            .await
     }
 
     /// Returns the state of the data for a recovery report.
-    pub(crate) async fn member_data(&self) -> Result<MemberData, String> {
-        let dir = self.dir.clone();
-        blocking(move || member_data(&dir)).await
-    }
-
-    /// Converts the data to a single-member cluster, and returns the removed members.
-    pub(crate) async fn make_single_member(&self) -> Result<Vec<MemberId>, String> {
-        let dir = self.dir.clone();
-        blocking(move || dir.make_single_member()).await
-    }
-
-    /// Returns the last recovery order that was started or completed on the volume.
-    pub(crate) async fn recovered(&self) -> Result<Option<Memory>, String> {
-        let dir = self.dir.clone();
-        blocking(move || dir.recovered()).await
-    }
-
-    pub(crate) async fn remember(&self, memory: Memory) -> Result<(), String> {
-        let dir = self.dir.clone();
-        blocking(move || dir.remember(&memory)).await
-    }
-
-    /// Returns whether the volume records a hold.
-    pub(crate) async fn held(&self) -> Result<bool, String> {
-        let dir = self.dir.clone();
-        blocking(move || dir.held()).await
-    }
-
-    /// Returns the record of a cluster that has members of another Etcd.
-    pub(crate) async fn shared(&self) -> Result<Option<VolumeRecord>, String> {
-        let dir = self.dir.clone();
-        blocking(move || dir.shared()).await
-    }
-
-    pub(crate) async fn remember_shared(&self, record: Option<VolumeRecord>) -> Result<(), String> {
-        let dir = self.dir.clone();
-        blocking(move || dir.remember_shared(record.as_ref())).await
+    pub(crate) async fn member_data(&self) -> Result<MemberData, DataError> {
+        self.run(member_data).await
     }
 
     /// Returns what the data records about its cluster, if the member last ran with another Lease than `lease`.
     pub(crate) async fn inherited_data(
         &self,
         lease: LeaseIdentity,
-    ) -> Result<Option<DataSummary>, String> {
-        let dir = self.dir.clone();
-        blocking(move || match dir.lease_uid()? {
+    ) -> Result<Option<DataSummary>, DataError> {
+        self.run(move |dir| match dir.lease_uid()? {
             Some(recorded) if lease.replaces(&recorded) => dir.summary().map(Some),
             Some(_) | None => Ok(None),
         })
         .await
     }
+}
 
-    pub(crate) async fn remember_lease_uid(&self, uid: Option<&str>) -> Result<(), String> {
-        let dir = self.dir.clone();
+/// Changes to etcd's data. etcd must be stopped.
+impl DataVolume {
+    /// Moves the directory aside if it exists, and returns its new path.
+    pub(crate) async fn move_aside(&self) -> Result<Option<PathBuf>, DataError> {
+        let now = clock::now();
+        self.run(move |dir| dir.move_aside(now)).await
+    }
+
+    /// Creates a new WAL for the database, and returns the new path of the old directory.
+    pub(crate) async fn rebuild(&self) -> Result<Option<PathBuf>, DataError> {
+        let now = clock::now();
+        self.run(move |dir| {
+            dir.rebuild(now)
+                .map_err(|error| DataError::Rebuild(error.into()))
+        })
+        .await
+    }
+
+    /// Clears the marks of live members that the database lists as removed. Returns those members.
+    pub(crate) async fn clear_removal_marks(&self) -> Result<BTreeSet<MemberId>, DataError> {
+        self.run(DataDir::clear_removal_marks).await
+    }
+
+    /// Converts the data to a single-member cluster, and returns the removed members. This is irreversible.
+    pub(crate) async fn make_single_member(&self) -> Result<Vec<MemberId>, DataError> {
+        self.run(|dir| {
+            dir.make_single_member()
+                .map_err(|error| DataError::SingleMember(error.into()))
+        })
+        .await
+    }
+}
+
+/// The sidecar's own records. They outlast a restart, and are readable while the API server is down.
+impl DataVolume {
+    /// Returns the volume's owner, and claims a volume that has none.
+    pub(crate) async fn claim(&self) -> Result<Volume, DataError> {
+        let namespace = self.namespace.clone();
+        self.run(move |dir| volume(dir, namespace.as_deref())).await
+    }
+
+    /// Returns the last recovery order that was started or completed on the volume.
+    pub(crate) async fn order_record(&self) -> Result<Option<Memory>, DataError> {
+        self.run(DataDir::recovered).await
+    }
+
+    pub(crate) async fn record_order(&self, record: Memory) -> Result<(), DataError> {
+        self.run(move |dir| dir.remember(&record)).await
+    }
+
+    pub(crate) async fn is_held(&self) -> Result<bool, DataError> {
+        self.run(DataDir::held).await
+    }
+
+    /// Keeps etcd from starting while the member Lease is unreadable.
+    pub(crate) async fn record_hold(&self) -> Result<(), DataError> {
+        self.run(|dir| dir.remember_held(true)).await
+    }
+
+    pub(crate) async fn clear_hold(&self) -> Result<(), DataError> {
+        self.run(|dir| dir.remember_held(false)).await
+    }
+
+    /// Returns the record of a cluster that has members of another Etcd.
+    pub(crate) async fn shared_cluster(&self) -> Result<Option<VolumeRecord>, DataError> {
+        self.run(DataDir::shared).await
+    }
+
+    pub(crate) async fn record_shared_cluster(
+        &self,
+        record: Option<VolumeRecord>,
+    ) -> Result<(), DataError> {
+        self.run(move |dir| dir.remember_shared(record.as_ref()))
+            .await
+    }
+
+    /// Records the member Lease with which etcd runs, for [`Self::inherited_data`].
+    pub(crate) async fn record_lease_uid(&self, uid: Option<&str>) -> Result<(), DataError> {
         let uid = uid.map(str::to_owned);
-        blocking(move || dir.remember_lease_uid(uid.as_deref())).await
+        self.run(move |dir| dir.remember_lease_uid(uid.as_deref()))
+            .await
+    }
+
+    /// Returns the report of the restore that created the data, until it is published.
+    pub(crate) async fn unpublished_restore(&self) -> Option<RestoreReport> {
+        let json = self.run(|dir| fs::read(dir.file(RESTORE_REPORT))).await;
+        serde_json::from_slice(&json.ok()?).ok()
+    }
+
+    pub(crate) async fn record_unpublished_restore(
+        &self,
+        report: RestoreReport,
+    ) -> Result<(), DataError> {
+        let json = serde_json::json!(report).to_string();
+        self.run(|dir| fs::write(dir.file(RESTORE_REPORT), json))
+            .await
+    }
+
+    pub(crate) async fn clear_unpublished_restore(&self) -> Result<(), DataError> {
+        self.run(|dir| fs::remove_file(dir.file(RESTORE_REPORT)))
+            .await
     }
 
     /// Makes `start-etcd` stop the etcd that runs on the data.
-    pub(crate) async fn fence(&self) -> Result<(), String> {
-        let path = self.dir.file(fence::MARKER);
-        blocking(move || fs::write(path, "")).await
-    }
-
-    /// Records or clears a hold.
-    pub(crate) async fn hold(&self, held: bool) -> Result<(), String> {
-        let dir = self.dir.clone();
-        blocking(move || dir.remember_held(held)).await
+    pub(crate) async fn fence(&self) -> Result<(), DataError> {
+        self.run(|dir| fs::write(dir.file(fence::MARKER), "")).await
     }
 }
 
-pub(super) async fn blocking<T: Send + 'static, E: Display + Send + 'static>(
-    work: impl FnOnce() -> Result<T, E> + Send + 'static,
-) -> Result<T, String> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done.map_err(|error| error.to_string()),
-        Err(error) => Err(error.to_string()),
-    }
+/// Returns the cluster ID in the WAL. Blocks.
+pub(crate) fn cluster_id(dir: &DataDir) -> Result<Option<ClusterId>, DataDirError> {
+    Ok(dir.owner()?.map(|(_, cluster)| cluster))
 }
 
-/// Serializes the work of unauthenticated routes that read the entire WAL.
-async fn one_at_a_time<T: Send + 'static, E: Display + Send + 'static>(
-    work: impl FnOnce() -> Result<T, E> + Send + 'static,
-) -> Result<T, String> {
-    static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-    let turn = TURN.lock().await;
-    blocking(move || {
-        let _turn = turn;
-        work()
-    })
-    .await
-}
-
+/// Validates every page and the entire WAL, because a recovery may replace all other volumes with this data.
 fn member_data(dir: &DataDir) -> Result<MemberData, DataDirError> {
-    let (database, log) = match dir.inspect(&[Probe::Log, Probe::Deep])?.data {
+    let revision = match dir.inspect(&[Probe::Log, Probe::Deep])?.data {
         Data::Absent | Data::Incomplete => return Ok(MemberData::Nothing),
-        Data::Broken(why) => return Ok(MemberData::Broken { why }),
         Data::Locked => {
-            let path = dir.database();
-            return Err(DataDirError::Locked { path });
+            return Err(DataDirError::Locked {
+                path: dir.database(),
+            });
         }
-        Data::Readable {
-            log,
-            deep,
-            database,
-        } => match deep {
+        Data::Broken(why)
+        | Data::Readable {
+            deep: OnDemand::Broken(why),
+            ..
+        } => return Ok(MemberData::Broken { why }),
+        Data::Readable { database, log, .. } => match log {
+            OnDemand::Found(with_wal) => with_wal,
+            OnDemand::NotYet => database,
             OnDemand::Broken(why) => return Ok(MemberData::Broken { why }),
-            OnDemand::Found(()) | OnDemand::NotYet => (database, log),
         },
     };
-    let newest = match log {
-        OnDemand::Found(newest) => newest,
-        OnDemand::NotYet => database,
-        OnDemand::Broken(why) => return Ok(MemberData::Broken { why }),
-    };
+
     match dir.raft_state_of() {
         Ok(Some(raft_state)) => Ok(MemberData::data(
             &raft_state,
-            newest.get(),
+            revision.get(),
             dir.recovered()?,
         )),
         Ok(None) => Ok(MemberData::Nothing),
         Err(RaftStateError::Broken(why)) => Ok(MemberData::Broken { why }),
         Err(RaftStateError::DataDir(error)) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_panic_and_a_full_disk_are_different_errors() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = DataVolume::new(DataDir::new(directory.path()).unwrap(), None);
+        let full = || DataDirError::Full { path: "db".into() };
+
+        let error = data.run::<(), _>(move |_| Err(full())).await.unwrap_err();
+        assert!(matches!(
+            error,
+            DataError::DataDir(DataDirError::Full { .. })
+        ));
+        assert_eq!(error.to_string(), full().to_string());
+
+        let result = data.run::<(), DataError>(|_| panic!("a bug")).await;
+        assert!(matches!(result, Err(DataError::Panicked(_))));
     }
 }

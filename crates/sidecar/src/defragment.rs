@@ -14,18 +14,19 @@ use druid_etcd::Client;
 use druid_etcd::defragment::{DefragmentError, defragment};
 use druid_etcd::observe;
 use druid_sidecar_core::defragment::{
-    Answered, DefragmentScope, Next, Round, may_continue, require_healthy, require_same_version,
+    Answered, DefragmentBlocker, DefragmentScope, Next, Round, may_continue, require_healthy,
+    require_same_version,
 };
 use druid_sidecar_core::maintenance::DefragmentRequest;
 use druid_sidecar_core::recovery::test_restore::{CAPACITY_ROUTE, Capacity};
 use druid_upgrade::etcd::cluster::ClusterState;
-use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member::{MemberId, MemberName};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use thiserror::Error;
 use tokio::sync::watch;
 
-use super::clients::Clients;
+use super::clients::{Clients, ClientsError};
 use super::delegate::Delegate;
 use super::leadership::Leadership;
 use super::metrics::SharedMetrics;
@@ -50,6 +51,36 @@ pub(super) const MIN_UPTIME: Duration = Duration::from_mins(5);
 pub struct ScheduleError {
     text: String,
     why: String,
+}
+
+/// Why a round is postponed.
+#[derive(Debug, Error)]
+enum RoundError {
+    #[error("this member is no longer the leader")]
+    NotLeader,
+    #[error("member {0} is no longer in the cluster")]
+    MemberRemoved(MemberId),
+    #[error("member {0} has just started; a rolling update may be in progress")]
+    RecentStart(MemberName),
+    #[error(transparent)]
+    Unhealthy(#[from] HealthError),
+    #[error(transparent)]
+    Etcd(#[from] druid_etcd::Error),
+    #[error(transparent)]
+    Defragment(#[from] DefragmentError),
+}
+
+/// Why the cluster is not known to be healthy.
+#[derive(Debug, Error)]
+pub(crate) enum HealthError {
+    #[error("member {0} has not started yet")]
+    NotStarted(MemberId),
+    #[error(transparent)]
+    Blocked(#[from] DefragmentBlocker),
+    #[error(transparent)]
+    Client(#[from] ClientsError),
+    #[error(transparent)]
+    Etcd(#[from] druid_etcd::Error),
 }
 
 /// A cron schedule in local time.
@@ -116,7 +147,7 @@ impl Defragmenter {
             };
             match attempt.await {
                 Ok(()) => return,
-                Err(why) => tracing::warn!(why, "defragmentation postponed"),
+                Err(why) => tracing::warn!(why = why.to_string(), "defragmentation postponed"),
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
             if *leadership.borrow() != Leadership::Leads {
@@ -133,7 +164,7 @@ impl Defragmenter {
         operator: &OperatorRequests,
         slot: Timestamp,
         round: &Round,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, RoundError> {
         let (_, seen) = healthy_cluster(&self.sidecars.clients).await?;
         let answered: Vec<_> = seen.answers().map(|(_, it)| it.into()).collect();
         let request = DefragmentRequest {
@@ -154,26 +185,30 @@ impl Defragmenter {
     }
 
     /// Defragments the remaining members, and stops at the first error.
-    async fn continue_round(&self, round: &mut Round) -> Result<(), String> {
+    async fn continue_round(&self, round: &mut Round) -> Result<(), RoundError> {
         loop {
             let members = self.healthy_members().await?;
             let answered: Vec<_> = members.iter().map(|(it, _)| it.clone()).collect();
             let next = round.next(&answered);
-            let own = self.sidecars.clients.local().status(REQUEST_TIMEOUT).await;
-            let own = own.map_err(|error| error.to_string())?.id;
+            let own = self
+                .sidecars
+                .clients
+                .local()
+                .status(REQUEST_TIMEOUT)
+                .await?
+                .id;
             if !may_continue(own, next, &answered) {
-                return Err("this member is no longer the leader".to_owned());
+                return Err(RoundError::NotLeader);
             }
             let id = match next {
                 Next::Finished => return Ok(()),
                 Next::Defragment(id) | Next::TransferLeadership { from: id, .. } => id,
             };
             let Some((before, client)) = members.into_iter().find(|(it, _)| it.id == id) else {
-                return Err(format!("member {id} is no longer in the cluster"));
+                return Err(RoundError::MemberRemoved(id));
             };
             if let Next::TransferLeadership { from, to } = next {
-                let handed = client.move_leader(to, REQUEST_TIMEOUT).await;
-                handed.map_err(|error| error.to_string())?;
+                client.move_leader(to, REQUEST_TIMEOUT).await?;
                 tracing::info!(%from, %to, "leadership transferred for defragmentation");
                 self.wait_for_leader().await;
                 continue;
@@ -186,7 +221,7 @@ impl Defragmenter {
             let began = Instant::now();
             let done = defragment(&client, before.in_use, free, self.deadline).await;
             record(&self.metrics, &client, done.as_ref().err(), began);
-            done.map_err(|error| error.to_string())?;
+            done?;
             round.done(id);
             tracing::info!(
                 member = %id, took = ?began.elapsed(), bytes = before.size, in_use = before.in_use,
@@ -205,19 +240,13 @@ impl Defragmenter {
 
     /// Returns the status and client of every member. Fails if a member is unhealthy, because a task or another sidecar
     /// may be defragmenting it.
-    async fn healthy_members(&self) -> Result<Vec<(Answered, Client)>, String> {
+    async fn healthy_members(&self) -> Result<Vec<(Answered, Client)>, RoundError> {
         let (members, seen) = healthy_cluster(&self.sidecars.clients).await?;
         for (name, client) in members.iter().filter(|_| members.len() > 1) {
-            let started = client
-                .http()
-                .start_time(REQUEST_TIMEOUT)
-                .await
-                .map_err(|error| error.to_string())?;
+            let started = client.http().start_time(REQUEST_TIMEOUT).await?;
             let now = clock::now().as_second().unsigned_abs();
             if started.is_some_and(|it| now.abs_diff(it) < self.min_uptime.as_secs()) {
-                return Err(format!(
-                    "member {name} has just started; a rolling update may be in progress"
-                ));
+                return Err(RoundError::RecentStart(name.clone()));
             }
         }
         let answered = |(name, client): (MemberName, Client)| {
@@ -245,21 +274,20 @@ pub(super) fn record(
 /// Returns a client for every listed member, and their state. Fails unless all are healthy and run the same version.
 pub(super) async fn healthy_cluster(
     clients: &Clients,
-) -> Result<(Vec<(MemberName, Client)>, ClusterState), String> {
+) -> Result<(Vec<(MemberName, Client)>, ClusterState), HealthError> {
     let local = clients.local();
-    let listed = local.member_list(REQUEST_TIMEOUT).await;
-    let listed = listed.map_err(|error| error.to_string())?;
+    let listed = local.member_list(REQUEST_TIMEOUT).await?;
     let mut members = Vec::new();
     for member in listed {
         if member.client_urls.is_empty() {
-            return Err(format!("member {} has not started yet", member.id));
+            return Err(HealthError::NotStarted(member.id));
         }
         let client = clients.one_of(&member.client_urls, REQUEST_TIMEOUT).await?;
         members.push((MemberName(member.id.to_string()), client));
     }
     let seen = observe::etcd(&members, REQUEST_TIMEOUT).await;
-    let well = require_healthy(&seen).and_then(|()| require_same_version(&seen));
-    well.map_err(|blocker| blocker.to_string())?;
+    require_healthy(&seen)?;
+    require_same_version(&seen)?;
     Ok((members, seen))
 }
 

@@ -10,6 +10,7 @@ use druid_etcd_format::Revision;
 use druid_sidecar_core::history::{PeerAnswer, parse_peer_answer};
 use http::{Request, StatusCode};
 use http_body_util::Full;
+use thiserror::Error;
 
 use super::clients::Clients;
 
@@ -23,6 +24,28 @@ const HISTORY_DEADLINE: Duration = Duration::from_secs(2);
 const REVISION_DEADLINE: Duration = Duration::from_secs(10);
 /// Marks a forwarded request. This prevents a loop between two sidecars that each consider the other the leader.
 pub(crate) const HEADER: &str = "x-druid-delegated";
+
+/// Why a request did not reach another sidecar.
+#[derive(Debug, Error)]
+pub(crate) enum DelegateError {
+    #[error("the cluster has no leader")]
+    NoLeader,
+    #[error("the leader has no client URL")]
+    NoLeaderUrl,
+    #[error("{sidecar_url}/healthz returned {status}")]
+    NotLeader {
+        sidecar_url: String,
+        status: StatusCode,
+    },
+    #[error("the member's URL is invalid")]
+    InvalidUrl,
+    #[error(transparent)]
+    Etcd(#[from] druid_etcd::Error),
+    #[error(transparent)]
+    InvalidRequest(#[from] http::Error),
+    #[error(transparent)]
+    Http(#[from] HttpError),
+}
 
 /// A client for the other sidecars.
 #[derive(Debug)]
@@ -45,7 +68,7 @@ impl Delegate {
             Ok(answer) => answer,
             Err(why) => {
                 tracing::warn!(
-                    why,
+                    why = why.to_string(),
                     path_and_query,
                     "forwarding to the leader's sidecar failed"
                 );
@@ -55,18 +78,24 @@ impl Delegate {
     }
 
     /// Forwards a request to the leader's sidecar, and returns its response.
-    pub(crate) async fn try_forward(&self, path_and_query: &str) -> Result<ServerResponse, String> {
-        let http_client = self.http_client().map_err(|error| error.to_string())?;
+    pub(crate) async fn try_forward(
+        &self,
+        path_and_query: &str,
+    ) -> Result<ServerResponse, DelegateError> {
+        let http_client = self.http_client()?;
         // Not every advertised URL reaches the member's pod.
-        let mut base = Err("the leader has no client URL".to_owned());
+        let mut base = Err(DelegateError::NoLeaderUrl);
         for sidecar_url in self.leader().await? {
             base = match http_client
                 .get(&format!("{sidecar_url}/healthz"), LOOKUP_TIMEOUT)
                 .await
             {
                 Ok(health) if health.status == StatusCode::OK => Ok(sidecar_url),
-                Ok(health) => Err(format!("{sidecar_url}/healthz returned {}", health.status)),
-                Err(error) => Err(error.to_string()),
+                Ok(health) => Err(DelegateError::NotLeader {
+                    sidecar_url,
+                    status: health.status,
+                }),
+                Err(error) => Err(error.into()),
             };
             if base.is_ok() {
                 break;
@@ -75,12 +104,8 @@ impl Delegate {
         let base = base?;
         let request = Request::get(format!("{base}{path_and_query}"))
             .header(HEADER, "1")
-            .body(Full::default())
-            .map_err(|error| error.to_string())?;
-        let answer = http_client
-            .send(request, self.deadline)
-            .await
-            .map_err(|error| error.to_string())?;
+            .body(Full::default())?;
+        let answer = http_client.send(request, self.deadline).await?;
         let mut passed = serve::empty(answer.status);
         *passed.body_mut() = Full::new(answer.body);
         if let Some(kind) = answer.content_type {
@@ -94,14 +119,14 @@ impl Delegate {
     /// Queries the sidecar at the host of `peer_url` for its member's history.
     pub(crate) async fn history(&self, peer_url: &str) -> PeerAnswer {
         let answer = self.try_history(peer_url, "", HISTORY_DEADLINE).await;
-        answer.unwrap_or_else(PeerAnswer::Nothing)
+        answer.unwrap_or_else(|error| PeerAnswer::Nothing(error.to_string()))
     }
 
     /// Queries the history, and whether the member's data reaches a revision.
     pub(crate) async fn reaches(&self, peer_url: &str, revision: Revision) -> PeerAnswer {
         let query = format!("?reaches={revision}");
         let answer = self.try_history(peer_url, &query, REVISION_DEADLINE).await;
-        answer.unwrap_or_else(PeerAnswer::Nothing)
+        answer.unwrap_or_else(|error| PeerAnswer::Nothing(error.to_string()))
     }
 
     async fn try_history(
@@ -109,7 +134,7 @@ impl Delegate {
         peer_url: &str,
         query: &str,
         deadline: Duration,
-    ) -> Result<PeerAnswer, String> {
+    ) -> Result<PeerAnswer, DelegateError> {
         let (http_client, base) = self.at(peer_url)?;
         match http_client
             .get(&format!("{base}{HISTORY}{query}"), deadline)
@@ -117,15 +142,14 @@ impl Delegate {
         {
             Ok(answer) => Ok(parse_peer_answer(answer.status.as_u16(), &answer.body)),
             Err(HttpError::Untrusted { .. }) => Ok(PeerAnswer::CannotSay),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         }
     }
 
     /// Returns a client and the base URL for the sidecar on the host of a member's URL.
-    pub(crate) fn at(&self, url: &str) -> Result<(HttpClient, String), String> {
-        let base = self.sidecar_url(url).ok_or("the member's URL is invalid")?;
-        let http_client = self.http_client();
-        Ok((http_client.map_err(|error| error.to_string())?, base))
+    pub(crate) fn at(&self, url: &str) -> Result<(HttpClient, String), DelegateError> {
+        let base = self.sidecar_url(url).ok_or(DelegateError::InvalidUrl)?;
+        Ok((self.http_client()?, base))
     }
 
     /// Returns the base URL of the sidecar on the host of `url`.
@@ -175,15 +199,14 @@ impl Delegate {
     }
 
     /// Returns the candidate URLs of the leader's sidecar.
-    async fn leader(&self) -> Result<Vec<String>, String> {
+    async fn leader(&self) -> Result<Vec<String>, DelegateError> {
         let local = self.clients.local();
-        let text = |error: druid_etcd::Error| error.to_string();
-        let status = local.status(LOOKUP_TIMEOUT).await.map_err(text)?;
-        let members = local.member_list(LOOKUP_TIMEOUT).await.map_err(text)?;
+        let status = local.status(LOOKUP_TIMEOUT).await?;
+        let members = local.member_list(LOOKUP_TIMEOUT).await?;
         let leader = members
             .iter()
             .find(|member| member.id == status.leader)
-            .ok_or("the cluster has no leader")?;
+            .ok_or(DelegateError::NoLeader)?;
         let urls = leader.client_urls.iter();
         Ok(urls.filter_map(|url| self.sidecar_url(url)).collect())
     }

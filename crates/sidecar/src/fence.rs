@@ -8,7 +8,8 @@ use std::sync::Arc;
 use druid_sidecar_core::initialize::{Data, LeaseInstruction};
 use tokio::sync::watch;
 
-use super::initialization::{Initialization, Parts};
+use super::data::DataError;
+use super::initialization::{Initialization, Initializer};
 use super::peer_urls::{stop_etcd, wrapper_port};
 
 /// Checks each instruction that the heartbeat reads. The next initialization executes the order.
@@ -19,32 +20,38 @@ pub(super) async fn run(
     while instructions.changed().await.is_ok() {
         let instruction = instructions.borrow_and_update().clone();
         if instruction.is_pending_join(None)
-            && let Err(why) = stop_unless_joined(initialization.parts(), &instruction).await
+            && let Err(why) = stop_unless_joined(initialization.initializer(), &instruction).await
         {
             tracing::error!(
-                why,
+                why = why.to_string(),
                 "stopping the etcd of a replaced cluster failed; delete this pod"
             );
         }
     }
 }
 
-async fn stop_unless_joined(parts: &Parts, instruction: &LeaseInstruction) -> Result<(), String> {
+async fn stop_unless_joined(
+    initializer: &Initializer,
+    instruction: &LeaseInstruction,
+) -> Result<(), DataError> {
     // A join is recorded before etcd starts, so reading in this order never stops an etcd that has joined.
-    let is_running = parts.data.inspect(&[]).await? == Data::Locked;
-    if !is_running || !instruction.is_pending_join(parts.data.recovered().await?.as_ref()) {
+    let is_running = initializer.data.inspect(&[]).await? == Data::Locked;
+    if !is_running || !instruction.is_pending_join(initializer.data.order_record().await?.as_ref())
+    {
         return Ok(());
     }
+
     tracing::warn!("a recovery has replaced this member's cluster; stopping etcd in order to join");
     // The hold keeps etcd stopped if the Lease becomes unreadable again.
-    let held = parts.data.hold(true).await;
-    let port = wrapper_port(&parts.leases, &parts.source).await;
-    if let Err(why) = stop_etcd(&parts.clients, port).await {
+    let held = initializer.data.record_hold().await;
+
+    let port = wrapper_port(&initializer.leases, &initializer.source).await;
+    if let Err(why) = stop_etcd(&initializer.clients, port).await {
         tracing::warn!(
-            why,
+            why = why.to_string(),
             "the stop request failed; requesting the stop through the volume"
         );
-        parts.data.fence().await?;
+        initializer.data.fence().await?;
     }
     held
 }

@@ -12,23 +12,36 @@ use druid_sidecar_core::lease::{self, Heartbeat};
 use druid_sidecar_core::replaced_objects::lease_uid;
 use druid_sidecar_core::shared::{Mark, Shared, VolumeRecord};
 use druid_upgrade::etcd::member::MemberId;
+use thiserror::Error;
 use tokio::sync::watch;
 
-use super::api_server::ApiServer;
+use super::api_server::{ApiError, ApiServer};
 use super::clients::Clients;
-use super::data::OnDisk;
+use super::data::{DataError, DataVolume};
 use super::leadership::Leadership;
 use super::leases::{DEADLINE, Leases};
 use super::maintenance::Monitor;
 use super::members::listed;
-use super::mounted_config::Source;
+use super::mounted_config::{MountedError, Source};
 use super::snapshots::MemberSnapshots;
+
+#[derive(Debug, Error)]
+enum HeartbeatError {
+    #[error(transparent)]
+    Mounted(#[from] MountedError),
+    #[error(transparent)]
+    Etcd(#[from] druid_etcd::Error),
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    #[error(transparent)]
+    Data(#[from] DataError),
+}
 
 /// What a heartbeat exchanges besides the member's role. The backup reports are thus retried without extra requests.
 #[derive(Debug)]
 pub(crate) struct Reports {
     pub(crate) maintenance: Arc<Monitor>,
-    pub(crate) data: Arc<OnDisk>,
+    pub(crate) data: Arc<DataVolume>,
     pub(crate) snapshots: Option<Arc<MemberSnapshots>>,
     pub(crate) requires_authentication: bool,
     /// Receives the instruction in the Lease once per period.
@@ -45,7 +58,7 @@ pub(crate) async fn run(
     mut leadership: watch::Receiver<Leadership>,
 ) {
     let Some(api) = leases.api() else { return };
-    let mut reported = String::new();
+    let mut logged_failure = None;
     loop {
         // As in etcd-backup-restore, the Lease is not renewed while the member's role is unknown.
         let has_role = async {
@@ -61,23 +74,23 @@ pub(crate) async fn run(
                 if let Ok(config) = source.member_config() {
                     reports
                         .instruction
-                        .send_replace(leases.read(&config.name).await.1);
+                        .send_replace(leases.member(&config.name).await.instruction);
                 }
                 continue;
             }
         }
-        let why = match renew_member_lease(api, &clients, &source, &reports).await {
-            Ok(()) => String::new(),
-            Err(why) => why,
-        };
-        if why != reported {
-            if why.is_empty() {
-                tracing::info!("member Lease renewal resumed");
-            } else {
+
+        let renewed = renew_member_lease(api, &clients, &source, &reports).await;
+        let failure = renewed.err().map(|error| error.to_string());
+        if failure != logged_failure {
+            if let Some(why) = &failure {
                 tracing::warn!(why, "member Lease renewal failed");
+            } else {
+                tracing::info!("member Lease renewal resumed");
             }
-            reported = why;
+            logged_failure = failure;
         }
+
         tokio::time::sleep(period).await;
     }
 }
@@ -87,11 +100,10 @@ async fn renew_member_lease(
     clients: &Clients,
     source: &Source,
     reports: &Reports,
-) -> Result<(), String> {
-    let config = source.member_config().map_err(|error| error.to_string())?;
+) -> Result<(), HeartbeatError> {
+    let config = source.member_config()?;
     let local = clients.local();
-    let text = |error: druid_etcd::Error| error.to_string();
-    let status = local.status(DEADLINE).await.map_err(text)?;
+    let status = local.status(DEADLINE).await?;
     // A learner does not serve the member list, so fall back to the configured URLs.
     let members = local.member_list(DEADLINE).await.unwrap_or_default();
     let members: Vec<_> = members.into_iter().map(listed).collect();
@@ -115,9 +127,9 @@ async fn renew_member_lease(
             shared,
             is_rejoining: false,
         });
-        if let Err(error) = reports.data.remember_shared(record).await {
+        if let Err(error) = reports.data.record_shared_cluster(record).await {
             tracing::warn!(
-                error,
+                error = error.to_string(),
                 "recording the other Etcd's members on the volume failed"
             );
         }
@@ -133,18 +145,20 @@ async fn renew_member_lease(
     if let Some(restore) = &restore {
         lease::annotate(&mut patch, &restore.patch());
     }
-    let renewed = api.patched(&config.name.0, &patch, DEADLINE).await;
-    let lease = renewed.map_err(|error| error.to_string())?;
+    let lease = api.patched(&config.name.0, &patch, DEADLINE).await?;
     reports.maintenance.renewed(&status, &lease);
     reports
         .instruction
         .send_replace(LeaseInstruction::of(&lease));
-    if let Err(error) = reports.data.remember_lease_uid(lease_uid(&lease)).await {
-        tracing::warn!(error, "recording the member Lease on the volume failed");
+    if let Err(error) = reports.data.record_lease_uid(lease_uid(&lease)).await {
+        tracing::warn!(
+            error = error.to_string(),
+            "recording the member Lease on the volume failed"
+        );
     }
     // Another restore may have replaced the data during the request.
     if restore.is_some() && restore == reports.data.unpublished_restore().await {
-        reports.data.set_unpublished_restore(None).await?;
+        reports.data.clear_unpublished_restore().await?;
     }
     Ok(())
 }

@@ -81,7 +81,7 @@ impl LeaderWatch {
             }
             // Newer versions require a login for the status, which a learner refuses.
             Err(error) if error.is_from_learner() => {
-                self.initialization.etcd_runs();
+                self.initialization.on_etcd_started();
                 self.promote().await;
                 Leadership::Unknown
             }
@@ -90,7 +90,7 @@ impl LeaderWatch {
                 Leadership::Unknown
             }
             Ok(status) => {
-                self.initialization.etcd_runs();
+                self.initialization.on_etcd_started();
                 let learner = if status.learner { 1.0 } else { 0.0 };
                 self.metrics.with(|it| it.set(Gauge::IsLearner, learner));
                 if status.learner {
@@ -110,7 +110,7 @@ impl LeaderWatch {
     /// Requests the learner's promotion. etcd rejects it until the learner has caught up, and the next poll retries.
     async fn promote(&self) {
         let began = Instant::now();
-        let done = self.initialization.parts().promote().await;
+        let done = self.initialization.initializer().promote().await;
         match &done {
             Ok(member) => tracing::info!(%member, "learner promoted to voting member"),
             Err(error) => tracing::info!(%error, "learner promotion failed; retrying"),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use druid_upgrade::etcd::member::MemberId;
 use tokio::sync::watch;
 
-use super::initialization::{Initialization, Parts};
+use super::initialization::{Initialization, Initializer};
 use super::leadership::Leadership;
 use super::leases::DEADLINE;
 use super::peer_urls::{stop_etcd, wrapper_port};
@@ -29,7 +29,7 @@ pub(super) async fn run(
         .is_ok()
     {
         let restart = async {
-            restart_when_cut_off(initialization.parts()).await;
+            restart_when_cut_off(initialization.initializer()).await;
             std::future::pending::<()>().await;
         };
         tokio::select! {
@@ -39,34 +39,37 @@ pub(super) async fn run(
     }
 }
 
-async fn restart_when_cut_off(parts: &Parts) {
+async fn restart_when_cut_off(initializer: &Initializer) {
     let mut checks = 0;
     while checks < CHECKS {
         tokio::time::sleep(INTERVAL).await;
-        checks = if is_cut_off(parts).await == Some(true) {
+        checks = if is_cut_off(initializer).await == Some(true) {
             checks + 1
         } else {
             0
         };
     }
     tracing::warn!("this member has no leader although its cluster has quorum; restarting etcd");
-    let port = wrapper_port(&parts.leases, &parts.source).await;
-    if let Err(why) = stop_etcd(&parts.clients, port).await {
-        tracing::error!(why, "restarting etcd failed; delete this pod");
+    let port = wrapper_port(&initializer.leases, &initializer.source).await;
+    if let Err(why) = stop_etcd(&initializer.clients, port).await {
+        tracing::error!(
+            why = why.to_string(),
+            "restarting etcd failed; delete this pod"
+        );
     }
 }
 
-async fn is_cut_off(parts: &Parts) -> Option<bool> {
-    let cluster = match parts.clients.local().status(DEADLINE).await {
+async fn is_cut_off(initializer: &Initializer) -> Option<bool> {
+    let cluster = match initializer.clients.local().status(DEADLINE).await {
         Ok(status) if status.leader == MemberId::NONE => status.cluster,
         // The status can require a login, which requires a leader.
         Err(error) if error.kind == druid_etcd::Kind::NoLeader => {
-            parts.data.owner().await.ok()??.1.0
+            initializer.data.cluster_id().await.ok()??.0
         }
         Ok(_) | Err(_) => return None,
     };
-    let (_, quorum) = parts
-        .cluster_to_join(&parts.source.member_config().ok()?)
+    let (_, quorum) = initializer
+        .cluster_to_join(&initializer.source.member_config().ok()?)
         .await
         .ok()?;
     Some(quorum.cluster.0 == cluster)

@@ -78,11 +78,6 @@ impl Leases {
     }
 
     /// Reads a member's run history and the operator's instruction from the member Lease.
-    pub(crate) async fn read(&self, member: &MemberName) -> (RunHistory, LeaseInstruction) {
-        let lease = self.member(member).await;
-        (lease.ran, lease.instruction)
-    }
-
     pub(super) async fn member(&self, member: &MemberName) -> MemberLease {
         let unread = |ran, instruction, identity| MemberLease {
             ran,

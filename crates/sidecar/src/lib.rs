@@ -13,8 +13,10 @@ mod args;
 mod auth;
 mod backup_services;
 mod backups;
+mod blocking;
 mod bootstrap;
 mod clients;
+mod command_line;
 pub mod compact;
 mod data;
 mod defragment;
@@ -33,6 +35,7 @@ mod mounted_config;
 pub mod old_data;
 mod out_of_service;
 mod peer_urls;
+mod private_dir;
 mod recovery;
 pub(crate) mod relay;
 mod restorer;
@@ -45,7 +48,6 @@ mod snapshots;
 pub mod start_etcd;
 mod verifier;
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -56,9 +58,9 @@ use druid_common::web::serve::certificate_error::CertificateError;
 use druid_common::web::serve::tls::Certificates;
 use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd::{Endpoint, Login, Tls};
+use druid_sidecar_core::continuity;
 use druid_sidecar_core::handshake::Status;
 use druid_sidecar_core::initialize::{LeaseInstruction, Mode};
-use druid_sidecar_core::{config_file, continuity};
 use serde_json::json;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -66,14 +68,15 @@ use tokio::task::{JoinHandle, JoinSet};
 
 pub(crate) use api_server::ApiError;
 pub use args::{Args, InitializeArgs, ignored};
+pub use command_line::{ConfigFileError, argv};
 
 use api::Api;
 use api_server::ApiServer;
-use backup_services::StoredError;
+use backup_services::BackupServicesError;
 use clients::{Clients, ClientsError};
 use defragment::{Defragmenter, Schedule, ScheduleError};
 use delegate::Delegate;
-use initialization::{Initialization, Parts, StartRequest};
+use initialization::{Initialization, Initializer, StartRequest};
 use leader_watch::LeaderWatch;
 use leadership::{Leadership, Refresh};
 use leases::Leases;
@@ -96,7 +99,7 @@ pub enum ServerError {
     #[error("--data-dir: {0}")]
     DataDir(#[from] DataDirError),
     #[error(transparent)]
-    Stored(#[from] StoredError),
+    BackupServices(#[from] BackupServicesError),
     #[error(transparent)]
     Mounted(#[from] MountedError),
     #[error("cannot configure the Kubernetes API client: {0}")]
@@ -107,35 +110,6 @@ pub enum ServerError {
     TooShort { flag: &'static str },
     #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
-}
-
-/// Returns the effective command line. With `--config-file`, the file replaces all other flags.
-pub fn argv(all: Vec<OsString>) -> Result<Vec<OsString>, String> {
-    let mut words = all.iter().skip_while(|it| !is_config_file(it));
-    let Some(flag) = words.next() else {
-        return Ok(all);
-    };
-    let (_, path) = flag.to_str().and_then(|it| it.split_once('=')).unzip();
-    let path = path.map(PathBuf::from);
-    let path = path.or_else(|| words.next().map(PathBuf::from));
-    let path = path.ok_or("--config-file requires a path")?;
-    let failed = |why: String| format!("--config-file {}: {why}", path.display());
-    let text = druid_common::text::read(&path).map_err(|error| failed(error.to_string()))?;
-    let file = druid_common::text::yaml(&text).map_err(failed)?;
-    let found = config_file::flags(&file).map_err(|error| failed(error.to_string()))?;
-    if !found.unknown.is_empty() {
-        let unknown = found.unknown.join(", ");
-        druid_common::logging::start_logrus();
-        let warning = failed(format!("ignoring unknown keys: {unknown}"));
-        tracing::warn!("{warning}");
-    }
-    let flags = found.flags.into_iter().map(OsString::from);
-    Ok(all.iter().take(2).cloned().chain(flags).collect())
-}
-
-fn is_config_file(word: &OsString) -> bool {
-    let word = word.to_str().unwrap_or_default();
-    word == "--config-file" || word.starts_with("--config-file=")
 }
 
 /// Runs `druid server` until SIGTERM or SIGINT.
@@ -245,7 +219,7 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     let reports = heartbeat::Reports {
         maintenance: Arc::clone(&shared.monitor),
         instruction,
-        data: Arc::clone(&initialization.parts().data),
+        data: Arc::clone(&initialization.initializer().data),
         snapshots: snapshots.clone(),
         requires_authentication: args.auth.is_required(),
     };
@@ -316,18 +290,19 @@ impl Prepared {
         });
         let restorer = backup_services::restorer(args, dir.clone(), environment.writer())?;
         let bootstrap = args.bootstrap.resolve(&args.store.flags(), &restorer);
-        let stored = backup_services::services(args, &shared, restorer, bootstrap.clone(), tasks)?;
-        let initialization = Arc::new(Initialization::new(Parts {
+        let services =
+            backup_services::services(args, &shared, restorer, bootstrap.clone(), tasks)?;
+        let initialization = Arc::new(Initialization::new(Initializer {
             source: shared.source.clone(),
             clients: Arc::clone(&shared.clients),
             members: Members::new(Arc::clone(&shared.clients), Arc::clone(&shared.leases)),
             leases: Arc::clone(&shared.leases),
             delegate: Arc::clone(&delegate),
             metrics: shared.metrics.clone(),
-            seed: Arc::new(seed::Seed::new(dir.clone(), stored.verifier)),
+            seed: Arc::new(seed::Seed::new(dir.clone(), services.verifier)),
             bootstrap,
-            data: Arc::new(data::OnDisk::new(dir, environment.namespace)),
-            backups: stored.backups,
+            data: Arc::new(data::DataVolume::new(dir, environment.namespace)),
+            backups: services.backups,
             snapshot_leases: snapshot_leases(args),
             // Only the pods of a StatefulSet have a Service.
             requires_lease: args.enable_member_lease_renewal && !args.service_endpoints.is_empty(),
@@ -337,7 +312,7 @@ impl Prepared {
             shared,
             delegate,
             initialization,
-            snapshots: stored.snapshots,
+            snapshots: services.snapshots,
             sender,
         })
     }

@@ -161,7 +161,7 @@ impl Monitor {
                             .send_replace(groups.map(|groups| Comparison { at: now(), groups })),
                     ),
                     Err(why) => {
-                        tracing::info!(why, "hash comparison postponed");
+                        tracing::info!(why = why.to_string(), "hash comparison postponed");
                         sleep(interval.min(RETRY_DELAY)).await;
                         continue;
                     }

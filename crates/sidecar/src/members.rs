@@ -13,6 +13,7 @@ use druid_etcd::{Client, Kind, Member};
 use druid_etcd_format::data_dir::ClusterId;
 use druid_sidecar_core::discovery::{Rank, Responder, Response, Search};
 use druid_sidecar_core::membership::{Listed, PeerState};
+use thiserror::Error;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
@@ -31,6 +32,17 @@ const RETRY_DELAYS: [Duration; 3] = [
 /// How long a result is reused.
 const CACHE_TTL: Duration = Duration::from_secs(10);
 
+/// Why a query does not show whether a cluster is running.
+#[derive(Debug, Error)]
+enum QueryError {
+    #[error("{url}: connection timed out after {CONNECT_TIMEOUT:?}")]
+    ConnectTimeout { url: String },
+    #[error("{url}: the responding member changed")]
+    ResponderChanged { url: String },
+    #[error(transparent)]
+    Etcd(#[from] druid_etcd::Error),
+}
+
 /// The result of querying one endpoint.
 #[derive(Debug)]
 enum EndpointAnswer {
@@ -38,10 +50,9 @@ enum EndpointAnswer {
     Unreachable,
     /// The endpoint accepts connections but does not respond.
     Unresponsive,
-    /// The result is inconclusive.
-    Unclear(String),
+    Inconclusive(QueryError),
     /// The member responds, but cannot list the members.
-    NoList(ClusterId, String),
+    NoList(ClusterId, QueryError),
     List(Response),
 }
 
@@ -70,7 +81,7 @@ pub(super) type Found = (Client, Response);
 #[derive(Debug, Default)]
 struct Round {
     responses: Vec<Found>,
-    unclear: Option<String>,
+    inconclusive: Option<QueryError>,
     has_unresponsive: bool,
 }
 
@@ -83,7 +94,7 @@ pub(crate) struct Members {
     /// The search of the last start decision, narrowed to the cluster that it has found.
     search: Mutex<Search>,
     /// Whether this member joins a running cluster, which means that a member list must exist.
-    listed: AtomicBool,
+    requires_list: AtomicBool,
 }
 
 impl Members {
@@ -93,7 +104,7 @@ impl Members {
             leases,
             last: Mutex::default(),
             search: Mutex::default(),
-            listed: AtomicBool::default(),
+            requires_list: AtomicBool::default(),
         }
     }
 
@@ -102,10 +113,13 @@ impl Members {
     pub(super) async fn discover(
         &self,
         mut search: Search,
-        at: &Addresses,
+        addresses: &Addresses,
         retries: Retries,
     ) -> Option<Response> {
-        let found = self.ask(search, at, retries).await.map(|(_, it)| it);
+        let found = self
+            .find_cluster(search, addresses, retries)
+            .await
+            .map(|(_, it)| it);
         search.cluster = found.as_ref().map(|it| it.cluster).or(search.cluster);
         *self.search.lock().unwrap_or_else(PoisonError::into_inner) = search;
         let seen = found
@@ -116,48 +130,53 @@ impl Members {
     }
 
     /// Queries the cluster on which the start decision was based, and no other.
-    pub(super) async fn current(&self, at: &Addresses, retries: Retries) -> Option<Found> {
+    pub(super) async fn current(&self, addresses: &Addresses, retries: Retries) -> Option<Found> {
         let search = *self.search.lock().unwrap_or_else(PoisonError::into_inner);
-        self.ask(search, at, retries)
+        self.find_cluster(search, addresses, retries)
             .await
             .filter(|(_, it)| search.rank(it) == Rank::Preferred)
     }
 
     /// Returns the cached result or queries again. Returns `None` if a list is required but no member responds.
-    pub(super) async fn recent(&self, at: &Addresses) -> Option<PeerState> {
+    pub(super) async fn recent(&self, addresses: &Addresses) -> Option<PeerState> {
         let last = self
             .last
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        let listed = self.listed.load(Ordering::Relaxed);
+        let requires_list = self.requires_list.load(Ordering::Relaxed);
         let seen = match last {
             Some((when, seen)) if when.elapsed() < CACHE_TTL => seen,
             Some(_) | None => {
-                let retries = if listed {
+                let retries = if requires_list {
                     Retries::Several
                 } else {
                     Retries::Never
                 };
-                let found = self.current(at, retries).await;
+                let found = self.current(addresses, retries).await;
                 found.map_or(PeerState::Silent, |(_, it)| PeerState::List(it.members))
             }
         };
-        (seen != PeerState::Silent || !listed).then_some(seen)
+        (seen != PeerState::Silent || !requires_list).then_some(seen)
     }
 
     /// Sets whether this member joins a running cluster. Without the member list, its rendered configuration would
     /// bootstrap a new cluster.
     pub(crate) fn expect_list(&self, joins: bool) {
-        self.listed.store(joins, Ordering::Relaxed);
+        self.requires_list.store(joins, Ordering::Relaxed);
     }
 
     /// Invalidates the cache after a membership change.
-    pub(crate) fn forget(&self) {
+    pub(crate) fn invalidate_cache(&self) {
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    async fn ask(&self, search: Search, at: &Addresses, retries: Retries) -> Option<Found> {
+    async fn find_cluster(
+        &self,
+        search: Search,
+        addresses: &Addresses,
+        retries: Retries,
+    ) -> Option<Found> {
         let mut pauses = match retries {
             Retries::Several => RETRY_DELAYS.iter(),
             Retries::Never => [].iter(),
@@ -165,12 +184,13 @@ impl Members {
         // An unresponsive endpoint gets a second attempt, because the member may only be busy.
         let mut retried_unresponsive = false;
         loop {
-            let round = self.round(search, at).await;
+            let round = self.round(search, addresses).await;
             if let Some(found) = search.choose(round.responses) {
                 return Some(found);
             }
-            match round.unclear {
-                Some(why) => {
+            match round.inconclusive {
+                Some(error) => {
+                    let why = error.to_string();
                     let Some(pause) = pauses.next() else {
                         tracing::warn!(
                             why,
@@ -190,10 +210,14 @@ impl Members {
     }
 
     /// Queries the cluster endpoints, and then each member if they lead only to another cluster.
-    async fn round(&self, search: Search, at: &Addresses) -> Round {
+    async fn round(&self, search: Search, addresses: &Addresses) -> Round {
         let mut round = Round::default();
         let is_found = self
-            .query(self.clients.service_and(&at.foreign), search, &mut round)
+            .query(
+                self.clients.service_and(&addresses.foreign),
+                search,
+                &mut round,
+            )
             .await;
         let other = round
             .responses
@@ -202,7 +226,7 @@ impl Members {
         if let Some((client, other)) = other.filter(|_| !is_found && search.checks_leases) {
             tracing::warn!(endpoint = %client.endpoint(), cluster = %other.cluster, "a different or replaced cluster responds");
             // A new connection to the Service may reach another pod.
-            let mut urls = at.configured.clone();
+            let mut urls = addresses.configured.clone();
             urls.push(client.endpoint().as_str().to_owned());
             let clients = urls
                 .iter()
@@ -215,21 +239,22 @@ impl Members {
 
     /// Queries the endpoints concurrently until the preferred cluster responds, and returns whether it did.
     async fn query(&self, clients: Vec<Client>, search: Search, round: &mut Round) -> bool {
-        let mut asked = JoinSet::new();
+        let mut queries = JoinSet::new();
         for client in clients {
             let leases = search.checks_leases.then(|| Arc::clone(&self.leases));
-            asked.spawn(async move { (query_endpoint(&client, leases.as_deref()).await, client) });
+            queries
+                .spawn(async move { (query_endpoint(&client, leases.as_deref()).await, client) });
         }
-        while let Some(answer) = asked.join_next().await {
+        while let Some(answer) = queries.join_next().await {
             let Ok((answer, client)) = answer else {
                 continue;
             };
             match answer {
                 EndpointAnswer::Unreachable => {}
                 EndpointAnswer::Unresponsive => round.has_unresponsive = true,
-                EndpointAnswer::Unclear(why) => round.unclear = Some(why),
+                EndpointAnswer::Inconclusive(why) => round.inconclusive = Some(why),
                 EndpointAnswer::NoList(cluster, why) => {
-                    round.unclear = Some(why);
+                    round.inconclusive = Some(why);
                     let response = Response {
                         cluster,
                         members: Vec::new(),
@@ -255,9 +280,9 @@ async fn query_endpoint(client: &Client, leases: Option<&Leases>) -> EndpointAns
     let address = url.split_once("://").map_or(url, |(_, address)| address);
     match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
         Err(_) => {
-            return EndpointAnswer::Unclear(format!(
-                "{url}: connection timed out after {CONNECT_TIMEOUT:?}"
-            ));
+            return EndpointAnswer::Inconclusive(QueryError::ConnectTimeout {
+                url: url.to_owned(),
+            });
         }
         Ok(Err(_)) => return EndpointAnswer::Unreachable,
         Ok(Ok(_)) => {}
@@ -270,12 +295,12 @@ async fn query_endpoint(client: &Client, leases: Option<&Leases>) -> EndpointAns
         Err(error) if matches!(error.kind, Kind::Unreachable(_)) => {
             return EndpointAnswer::Unreachable;
         }
-        Err(error) => return EndpointAnswer::Unclear(error.to_string()),
+        Err(error) => return EndpointAnswer::Inconclusive(error.into()),
     };
     let cluster = ClusterId(status.cluster);
     let members: Vec<_> = match client.member_list(LIST_TIMEOUT).await {
         Ok(list) => list.into_iter().map(listed).collect(),
-        Err(error) => return EndpointAnswer::NoList(cluster, error.to_string()),
+        Err(error) => return EndpointAnswer::NoList(cluster, error.into()),
     };
     let responder = match leases.zip(members.iter().find(|it| it.id == status.id)) {
         Some((leases, member)) => leases.responder(&member.name).await,
@@ -290,8 +315,10 @@ async fn query_endpoint(client: &Client, leases: Option<&Leases>) -> EndpointAns
                 responder,
             })
         }
-        Ok(_) => EndpointAnswer::Unclear(format!("{url}: the responding member changed")),
-        Err(error) => EndpointAnswer::Unclear(error.to_string()),
+        Ok(_) => EndpointAnswer::Inconclusive(QueryError::ResponderChanged {
+            url: url.to_owned(),
+        }),
+        Err(error) => EndpointAnswer::Inconclusive(error.into()),
     }
 }
 

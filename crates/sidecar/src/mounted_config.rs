@@ -114,7 +114,10 @@ impl Source {
     }
 
     /// Returns the ID of the cluster that the configured members would bootstrap.
-    pub(crate) fn founded(&self, file: &MountedConfig) -> Result<ClusterId, MountedError> {
+    pub(crate) fn bootstrap_cluster_id(
+        &self,
+        file: &MountedConfig,
+    ) -> Result<ClusterId, MountedError> {
         file.founded().map_err(config(&self.path))
     }
 

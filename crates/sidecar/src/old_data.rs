@@ -1,16 +1,19 @@
 //! `druid old-data`.
+//!
+//! **Invariant:** the command deletes only directories that were moved aside, and that the user has named. A name only
+//! selects from the listing of such directories and never becomes a path, so it cannot refer to the live data.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use druid_common::exit::fail;
 use druid_common::output::{eprint_line, say};
-use druid_etcd::data_dir::DataDir;
 use druid_etcd::data_dir::old_data::{delete, disk_usage};
+use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_util::lines::Line;
 use druid_util::quantity::format_bytes;
-
-use super::seed::Fallible;
+use thiserror::Error;
 
 /// List or delete the data directories that were moved aside.
 ///
@@ -34,34 +37,57 @@ pub struct Args {
     delete: Vec<String>,
 }
 
+#[derive(Debug, Error)]
+enum OldDataError {
+    #[error("{name} is not old data of {}; omit --delete to list the names", data_dir.display())]
+    UnknownName { name: String, data_dir: PathBuf },
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Output(#[from] io::Error),
+}
+
 pub fn run(args: &Args) -> ExitCode {
     list_or_delete(args).map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-fn list_or_delete(args: &Args) -> Fallible<()> {
-    let all = DataDir::new(&args.data_dir)?.moved_aside()?;
-    let name_of = |path: &PathBuf| path.file_name().unwrap_or_default().display().to_string();
-    let names: Vec<_> = all.iter().map(name_of).collect();
-    let dir = args.data_dir.display();
-    if let Some(name) = args.delete.iter().find(|it| !names.contains(it)) {
-        return Err(
-            format!("{name} is not old data of {dir}; omit --delete to list the names").into(),
-        );
-    }
-    for (path, name) in all.iter().zip(&names) {
+fn list_or_delete(args: &Args) -> Result<(), OldDataError> {
+    let old_data = DataDir::new(&args.data_dir)?.moved_aside()?;
+    require_known_names(args, &old_data)?;
+
+    for path in &old_data {
+        let name = directory_name(path);
         let mut line = format!("{name}  {}", format_bytes(disk_usage(path)));
-        if args.delete.contains(name) {
+        if args.delete.contains(&name) {
             delete(path)?;
             line.push_str("  deleted");
         }
         say(Line::new(line))?;
     }
-    if all.is_empty() {
-        eprint_line(format_args!("{dir} has no old data"));
+
+    if old_data.is_empty() {
+        eprint_line(format_args!("{} has no old data", args.data_dir.display()));
     } else if args.delete.is_empty() {
         eprint_line(
             "to delete a directory, add --delete NAME; it can have writes that no backup has",
         );
     }
     Ok(())
+}
+
+/// Checks all names before the first deletion, so that a mistyped command deletes nothing.
+fn require_known_names(args: &Args, old_data: &[PathBuf]) -> Result<(), OldDataError> {
+    for name in &args.delete {
+        if !old_data.iter().any(|path| directory_name(path) == *name) {
+            return Err(OldDataError::UnknownName {
+                name: name.clone(),
+                data_dir: args.data_dir.clone(),
+            });
+        }
+    }
+    Ok(())
+}
+
+fn directory_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().display().to_string()
 }

@@ -3,20 +3,45 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_common::web::{HttpClient, Trust};
-use http::Request;
+use druid_common::web::{HttpClient, HttpError, Trust};
+use druid_upgrade::etcd::member::MemberId;
+use http::{Request, StatusCode};
 use http_body_util::Full;
 use serde_json::Value;
+use thiserror::Error;
 use tokio::sync::watch;
 
 use super::clients::Clients;
 use super::leadership::Leadership;
 use super::leases::Leases;
-use super::mounted_config::Source;
+use super::mounted_config::{MountedError, Source};
 
 const DEADLINE: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const DEFAULT_WRAPPER_PORT: u16 = 9095;
+
+#[derive(Debug, Error)]
+enum UpdateError {
+    #[error("this member ({0}) is not in the member list")]
+    NotListed(MemberId),
+    #[error("this member is a learner; waiting for its promotion")]
+    Learner,
+    #[error(transparent)]
+    Mounted(#[from] MountedError),
+    #[error(transparent)]
+    Etcd(#[from] druid_etcd::Error),
+}
+
+/// Why the request to stop the local etcd failed.
+#[derive(Debug, Error)]
+pub(crate) enum StopError {
+    #[error("/stop returned {0}")]
+    Rejected(StatusCode),
+    #[error(transparent)]
+    InvalidRequest(#[from] http::Error),
+    #[error(transparent)]
+    Http(#[from] HttpError),
+}
 
 /// Applies the configured peer URLs once, after the member has a leader.
 pub(crate) async fn correct(
@@ -37,7 +62,9 @@ pub(crate) async fn correct(
         match correct_once(&clients, &source).await {
             Ok(false) => return,
             Ok(true) => break,
-            Err(why) => tracing::warn!(why, "updating peer URLs failed; retrying"),
+            Err(why) => {
+                tracing::warn!(why = why.to_string(), "updating peer URLs failed; retrying");
+            }
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -45,24 +72,20 @@ pub(crate) async fn correct(
         tracing::warn!("restart etcd so that it listens on its new peer URLs");
     } else if let Err(why) = stop_etcd(&clients, wrapper_port(&leases, &source).await).await {
         tracing::error!(
-            why,
+            why = why.to_string(),
             "restarting etcd failed; restart its container manually"
         );
     }
 }
 
 /// Returns whether etcd has to restart.
-async fn correct_once(clients: &Clients, source: &Source) -> Result<bool, String> {
-    let config = source.member_config().map_err(|error| error.to_string())?;
+async fn correct_once(clients: &Clients, source: &Source) -> Result<bool, UpdateError> {
+    let config = source.member_config()?;
     let local = clients.local();
-    let text = |error: druid_etcd::Error| error.to_string();
-    let status = local.status(DEADLINE).await.map_err(text)?;
-    let listed = local.member_list(DEADLINE).await.map_err(text)?;
+    let status = local.status(DEADLINE).await?;
+    let listed = local.member_list(DEADLINE).await?;
     let Some(own) = listed.into_iter().find(|member| member.id == status.id) else {
-        return Err(format!(
-            "this member ({}) is not in the member list",
-            status.id
-        ));
+        return Err(UpdateError::NotListed(status.id));
     };
     let own = super::members::listed(own);
     if own.is_at(&config.peer_urls) {
@@ -70,13 +93,12 @@ async fn correct_once(clients: &Clients, source: &Source) -> Result<bool, String
     }
     // Before 3.5.31 and 3.6.12, etcd would list the updated learner as a voter but never let it vote.
     if own.learner {
-        return Err("this member is a learner; waiting for its promotion".to_owned());
+        return Err(UpdateError::Learner);
     }
     tracing::warn!(was = ?own.peer_urls, is = ?config.peer_urls, "updating peer URLs");
     local
         .member_update(status.id, &config.peer_urls, DEADLINE)
-        .await
-        .map_err(text)?;
+        .await?;
     // A rolling update may already be restarting the next member, so a needless restart could cost the quorum.
     let needs_restart = *source.served_peer_urls.borrow() != config.peer_urls;
     tracing::info!(needs_restart, "peer URLs updated");
@@ -106,26 +128,21 @@ fn wrapper_port_of(pod: &Value) -> Option<u16> {
     port.parse().ok()
 }
 
-pub(super) async fn stop_etcd(clients: &Clients, port: u16) -> Result<(), String> {
+pub(super) async fn stop_etcd(clients: &Clients, port: u16) -> Result<(), StopError> {
     let trust = match clients.ca() {
-        Some(ca) => Trust::of_file(ca).map_err(|error| error.to_string())?,
+        Some(ca) => Trust::of_file(ca)?,
         None => Trust::default(),
     };
-    let http_client = HttpClient::new(&trust).map_err(|error| error.to_string())?;
+    let http_client = HttpClient::new(&trust)?;
     let endpoint = clients.local_endpoint();
     let base = endpoint.as_str();
     let host = base.rsplit_once(':').map_or(base, |(host, _)| host);
-    let request = Request::post(format!("{host}:{port}/stop"))
-        .body(Full::default())
-        .map_err(|error| error.to_string())?;
-    let answer = http_client
-        .send(request, DEADLINE)
-        .await
-        .map_err(|error| error.to_string())?;
+    let request = Request::post(format!("{host}:{port}/stop")).body(Full::default())?;
+    let answer = http_client.send(request, DEADLINE).await?;
     if answer.status.is_success() {
         Ok(())
     } else {
-        Err(format!("/stop returned {}", answer.status))
+        Err(StopError::Rejected(answer.status))
     }
 }
 

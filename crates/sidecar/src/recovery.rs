@@ -1,24 +1,37 @@
 //! Executes the operator's orders during a recovery from quorum loss or a restore task, before etcd starts. The
-//! protocol is defined in `druid_sidecar_core::recovery`.
+//! protocol is defined in [`druid_sidecar_core::recovery`]. The member that creates the new cluster is the *seed*.
+//!
+//! **Invariant:** a member that may have created a new cluster never answers a revocation with a hold. The operator
+//! would otherwise restart the previous cluster next to the new one.
+//!
+//! The invariant holds because of the order of these steps, between any two of which the sidecar may crash:
+//! 1. The volume records an order that creates a cluster as started. From then on, a revocation does not stop the order.
+//! 2. The order replaces or converts the data. After a crash, this step is repeated.
+//! 3. The volume records the order as complete, so that a restart does not replace the data again.
+//! 4. The hold is released, and the member Lease receives the report.
+//!
+//! Replaced data is moved aside. Only [`rewind`], the order of a restore task, may then delete it.
+
+mod reports;
+mod rewind;
 
 use std::sync::Arc;
 
 use druid_backup_core::point::Target;
 use druid_backup_core::timeline::Reason;
-use druid_etcd_format::Revision;
 use druid_sidecar_core::backup_report::RestoreReport;
-use druid_sidecar_core::initialize::{Action, Data, LeaseInstruction, Volume};
-use druid_sidecar_core::recovery::{
-    Instruction, InstructionAction, MemberData, Memory, Order, OrderProgress, SeedOutcome,
-};
+use druid_sidecar_core::initialize::{Action, LeaseInstruction};
+use druid_sidecar_core::recovery::{Instruction, Order, OrderProgress, SeedOutcome};
 
 use super::api::Api;
-use super::initialization::{InitError, Parts};
+use super::data::DataError;
+use super::initialization::{InitError, Initializer, RestoreFailure};
 use super::mounted_config::MemberConfig;
 use super::peer_urls::{stop_etcd, wrapper_port};
-use super::restorer::{self, RestoreRequest};
+use super::restorer::{RestoreRequest, RestoredMember};
+use super::seed::SeedError;
+use super::seed::journal::{Journal, JournalError};
 use super::seed::wal_replay::ReplayOn;
-use super::seed::{Journal, final_backup};
 
 /// How far an order got in one initialization.
 enum Executed {
@@ -27,58 +40,31 @@ enum Executed {
     UntilReplay,
 }
 
-impl Parts {
+impl Initializer {
     /// Records the hold on the volume, then reports the state of the data. The record keeps the hold in effect if the
     /// pod restarts while the Lease is unreadable.
     pub(super) async fn hold(
         &self,
-        instruction: &LeaseInstruction,
+        lease: &LeaseInstruction,
         config: &MemberConfig,
-    ) -> Result<(), InitError> {
-        self.data.hold(true).await.map_err(InitError::Data)?;
-        let data = self.data.member_data().await.map_err(InitError::Data)?;
-        self.report(instruction, OrderProgress::Holds { data }, config)
+    ) -> Result<(), DataError> {
+        self.data.record_hold().await?;
+
+        let data = self.data.member_data().await?;
+        self.report_order(lease, OrderProgress::Holds { data }, config)
             .await;
         Ok(())
     }
 
-    /// After a failed initialization, reports a volume that cannot be read or written, with as much of its content as
-    /// is readable. A recovery would otherwise wait for this member until it times out.
-    pub(super) async fn report_disk_fault(&self) {
-        let Ok(config) = self.source.member_config() else {
-            return;
-        };
-        let LeaseInstruction::Order(instruction) = self.leases.read(&config.name).await.1 else {
-            return;
-        };
-        let action = instruction.follow(self.data.recovered().await.unwrap_or_default().as_ref());
-        if action == InstructionAction::Done || self.data.inspect(&[]).await == Ok(Data::Locked) {
-            return;
-        }
-        let written = match self.data.volume().await {
-            Ok(Volume::Foreign(_)) => return,
-            Ok(Volume::Ours) => self.data.hold(true).await,
-            Err(why) => Err(why),
-        };
-        let data = self.data.member_data().await;
-        let Some(why) = data.clone().and(written).err() else {
-            return;
-        };
-        // The answer to a revocation asserts that no cluster was started, which a broken disk cannot show.
-        let mut report = instruction.report(
-            if action == InstructionAction::Hold && instruction.revokes.is_none() {
-                OrderProgress::Holds {
-                    data: data.unwrap_or_else(|why| MemberData::Broken { why }),
-                }
-            } else {
-                OrderProgress::Failed { why: why.clone() }
-            },
-        );
-        report.disk = Some(why);
-        self.leases.report(&config.name, report).await;
+    /// Ends the hold, if there is one, after `action` has prepared the data.
+    pub(super) async fn release_hold(&self, action: Action) -> Result<(), DataError> {
+        // This reads the record of the hold, so it comes first.
+        self.seed.end_hold(action).await;
+        self.data.clear_hold().await
     }
 
-    /// Executes an order and reports the outcome.
+    /// Executes an order and reports the outcome. `order` differs from the order in the Lease if it was interrupted
+    /// and has since been revoked.
     pub(super) async fn execute_order(
         &self,
         lease: &LeaseInstruction,
@@ -89,18 +75,21 @@ impl Parts {
         let LeaseInstruction::Order(instruction) = lease else {
             return Ok(());
         };
+
         tracing::warn!(?order, "executing recovery order");
-        let done = Box::pin(self.execute_and_record(instruction, order, action, config)).await;
-        let progress = match &done {
+        let result = Box::pin(self.execute_and_record(instruction, order, action, config)).await;
+        let progress = match &result {
+            // The initialization succeeds, so that the isolated etcd starts.
             Ok(Executed::UntilReplay) => return Ok(()),
             Ok(Executed::Completely) => OrderProgress::Done,
             Err(error) => OrderProgress::Failed {
                 why: error.to_string(),
             },
         };
+
         self.seed.replay.discard();
-        self.report(lease, progress, config).await;
-        done.map(drop)
+        self.report_order(lease, progress, config).await;
+        result.map(drop)
     }
 
     async fn execute_and_record(
@@ -110,110 +99,52 @@ impl Parts {
         action: Action,
         config: &MemberConfig,
     ) -> Result<Executed, InitError> {
-        if let Some(plan) = instruction
-            .plan
-            .filter(|_| instruction.order == Order::Restore)
+        // This check precedes the record, so that its failure leaves the order revocable.
+        if instruction.order == Order::Restore
+            && let Some(plan) = instruction.plan
         {
-            let checked = self
-                .seed
-                .blocking(move |it, runtime| it.require_tested_revision(runtime, plan));
-            checked.await.map_err(InitError::Restore)?;
+            self.seed
+                .blocking(move |seed, runtime| seed.require_tested_revision(runtime, plan))
+                .await
+                .map_err(RestoreFailure::TestedRevision)?;
         }
-        let memory = instruction.begin(order);
-        // An order that creates a cluster must be completed after a crash, even if it is revoked in the meantime. A
-        // restore task stays revocable until it has backed up the data.
-        if order.creates_cluster() && order != Order::Rewind {
-            self.remember(memory.clone()).await?;
+
+        let record = instruction.begin(order);
+        if is_irrevocable_from_start(order) {
+            self.data.record_order(record.clone()).await?;
         }
+
+        // A seed has no cluster that could list its members. The action of a join sets this again.
         self.members.expect_list(false);
         let executed = match order {
             Order::Rewind => self.rewind(instruction, config).await?,
             Order::Fork => self.fork(instruction, config).await?,
-            Order::Restore => {
-                let report = self
-                    .restore(config, request(instruction, Reason::Restore))
-                    .await?;
-                self.record_outcome(self.journal(instruction).await?, &report)
-                    .await?
-            }
+            Order::Restore => self.restore_backup(instruction, config).await?,
             Order::Hold | Order::Alone | Order::Join => {
-                self.act(action, config).await?;
+                self.execute_action(action, config).await?;
                 Executed::Completely
             }
         };
+
         if let Executed::Completely = executed {
-            self.remember(memory.done()).await?;
-            self.seed.end_hold(action).await;
-            self.data.hold(false).await.map_err(InitError::Data)?;
+            self.data.record_order(record.done()).await?;
+            self.release_hold(action).await?;
         }
         Ok(executed)
     }
 
-    /// Backs up the data and restores the planned point. After a failure that left the data unchanged, the order counts
-    /// as not started, so that the operator can revoke it and restart the previous cluster.
-    async fn rewind(
+    /// Replaces the local data with the backup. The local data is moved aside, and is not backed up.
+    async fn restore_backup(
         &self,
         instruction: &Instruction,
         config: &MemberConfig,
     ) -> Result<Executed, InitError> {
-        let mut journal = self.journal(instruction).await?;
-        let data = self.data.member_data().await.map_err(InitError::Data)?;
-        let mut earlier_old_data = None;
-        // After a crash, the restored data may already be in place. It must not be taken for the previous state.
-        if self.is_unchanged(&journal).await? {
-            self.remember(journal.earlier.clone()).await?;
-            if let MemberData::Data { .. } = data {
-                let on = if config.file.several() {
-                    ReplayOn::Copy
-                } else {
-                    ReplayOn::SingleMember
-                };
-                let applied = self
-                    .seed
-                    .blocking(move |it, _| it.replay.applied(&it.dir, on))
-                    .await;
-                let Some(applied) = applied.map_err(InitError::Restore)? else {
-                    return Ok(Executed::UntilReplay);
-                };
-                let stored = self
-                    .seed
-                    .blocking(move |it, runtime| final_backup::store(it, runtime, &applied));
-                let failed =
-                    |why| InitError::Restore(format!("cannot back up the current data: {why}"));
-                journal.previous = stored.await.map_err(failed)?;
-                self.seed.replay.discard();
-                earlier_old_data = self
-                    .seed
-                    .blocking(|it, _| Ok(it.dir.moved_aside()?))
-                    .await
-                    .ok();
-            }
-        }
-        self.write_journal(journal.clone()).await?;
-        self.remember(instruction.begin(Order::Rewind)).await?;
-        match self
-            .restore(config, request(instruction, Reason::PointInTime))
-            .await
-        {
-            Ok(report) => {
-                if let Some(kept) = earlier_old_data.filter(|_| journal.previous.is_some()) {
-                    let config = config.clone();
-                    let freed = self
-                        .seed
-                        .blocking(move |it, _| it.free_space_for_undo(&config, &kept));
-                    if let Err(error) = freed.await {
-                        tracing::warn!(error, "deleting the old data failed");
-                    }
-                }
-                self.record_outcome(journal, &report).await
-            }
-            Err(error) => {
-                if self.is_unchanged(&journal).await? {
-                    self.remember(journal.earlier).await?;
-                }
-                Err(error)
-            }
-        }
+        let request = restore_request(instruction, Reason::Restore);
+        let report = self.restore(config, request).await?;
+
+        let journal = self.seed.journal(&instruction.task).await?;
+        self.record_outcome(journal, &report).await?;
+        Ok(Executed::Completely)
     }
 
     /// Continues with the local data at a bumped revision. The cluster is down, so it starts without the bump rather
@@ -223,143 +154,97 @@ impl Parts {
         instruction: &Instruction,
         config: &MemberConfig,
     ) -> Result<Executed, InitError> {
-        let journal = self.journal(instruction).await?;
-        let seen = request(instruction, Reason::Recovery).seen;
-        let member = restorer::Target {
-            name: config.name.clone(),
-            peer_urls: config.peer_urls.clone(),
-        };
-        let bumped = if instruction.revokes.is_some() {
-            Err("the task has ended".to_owned())
-        } else {
-            let bumped = self.seed.blocking(move |it, runtime| {
-                let applied = it.replay.applied(&it.dir, ReplayOn::Survivor)?;
-                applied
-                    .map(|applied| it.bump(runtime, &applied, &member, seen))
-                    .transpose()
-            });
-            bumped.await
-        };
-        match bumped {
-            Ok(None) => Ok(Executed::UntilReplay),
+        let journal = self.seed.journal(&instruction.task).await?;
+
+        match self.apply_wal_and_bump(instruction, config).await {
+            Ok(None) => return Ok(Executed::UntilReplay),
             Ok(Some(report)) => {
                 self.publish_restore(config, report.clone()).await;
-                self.record_outcome(journal, &report).await
+                self.record_outcome(journal, &report).await?;
             }
-            Err(why) => {
-                tracing::error!(why, "revision bump failed; continuing without it");
-                self.act(Action::Alone, config).await?;
-                Ok(Executed::Completely)
+            Err(error) => {
+                tracing::error!(
+                    why = error.to_string(),
+                    "revision bump failed; continuing without it"
+                );
+                self.execute_action(Action::Alone, config).await?;
             }
         }
+        Ok(Executed::Completely)
     }
 
-    async fn remember(&self, memory: Memory) -> Result<(), InitError> {
-        self.data.remember(memory).await.map_err(InitError::Data)
-    }
+    /// Returns `None` if etcd must apply the WAL first. A revoked order gets no bump.
+    async fn apply_wal_and_bump(
+        &self,
+        instruction: &Instruction,
+        config: &MemberConfig,
+    ) -> Result<Option<RestoreReport>, SeedError> {
+        if instruction.revokes.is_some() {
+            return Err(SeedError::TaskEnded);
+        }
+        let Some(applied) = self.seed.apply_wal(ReplayOn::Survivor).await? else {
+            return Ok(None);
+        };
 
-    async fn journal(&self, instruction: &Instruction) -> Result<Journal, InitError> {
-        let task = instruction.task.clone();
+        let member = RestoredMember::from(config);
+        let seen = restore_request(instruction, Reason::Recovery).seen;
         self.seed
-            .blocking(|it, _| it.journal(task))
+            .blocking(move |seed, runtime| seed.bump_revision(runtime, &applied, &member, seen))
             .await
-            .map_err(InitError::Data)
+            .map(Some)
     }
 
-    async fn write_journal(&self, journal: Journal) -> Result<(), InitError> {
-        self.seed
-            .blocking(move |it, _| it.write_journal(&journal))
-            .await
-            .map_err(InitError::Data)
-    }
-
-    /// Every restore gives the data a new cluster ID.
-    async fn is_unchanged(&self, journal: &Journal) -> Result<bool, InitError> {
-        let cluster = self
-            .seed
-            .blocking(|it, _| it.cluster())
-            .await
-            .map_err(InitError::Data)?;
-        Ok(cluster.map(|it| it.0) == journal.cluster)
-    }
-
+    /// Stores the outcome on the volume, so that a restarted sidecar can still report it.
     async fn record_outcome(
         &self,
         mut journal: Journal,
         report: &RestoreReport,
-    ) -> Result<Executed, InitError> {
+    ) -> Result<(), JournalError> {
         journal.outcome = Some(SeedOutcome {
             source: report.point.revision,
             bumped_to: report.bumped_to,
             timeline: report.timeline,
-            previous: journal.previous,
+            previous: journal.undo_point,
         });
-        self.write_journal(journal).await?;
-        Ok(Executed::Completely)
+        self.seed.write_journal(journal).await
     }
+}
 
-    /// Reports progress if the Lease contains an order.
-    pub(super) async fn report(
-        &self,
-        instruction: &LeaseInstruction,
-        progress: OrderProgress,
-        config: &MemberConfig,
-    ) {
-        let LeaseInstruction::Order(instruction) = instruction else {
-            return;
-        };
-        let mut report = instruction.report(progress);
-        match &report.course {
-            OrderProgress::Holds {
-                data: MemberData::Data { .. },
-            } if instruction.revokes.is_none() => {
-                report.lineage = Some(self.seed.lineage(&instruction.task).await);
-            }
-            OrderProgress::Done => {
-                report.outcome = self
-                    .journal(instruction)
-                    .await
-                    .ok()
-                    .and_then(|it| it.outcome);
-            }
-            OrderProgress::Holds { .. } | OrderProgress::Failed { .. } => {}
-        }
-        self.leases.report(&config.name, report).await;
+/// An order that creates a cluster must be completed after a crash, even if it is revoked in the meantime. A restore task
+/// stays revocable until it has backed up the data, so [`rewind`] writes the record itself.
+fn is_irrevocable_from_start(order: Order) -> bool {
+    order.creates_cluster() && order != Order::Rewind
+}
+
+fn restore_request(instruction: &Instruction, reason: Reason) -> RestoreRequest {
+    match instruction.plan {
+        Some(plan) => RestoreRequest {
+            timeline: plan.timeline,
+            target: plan.revision.map_or(Target::Latest, Target::Revision),
+            reason,
+            task: plan.task,
+            seen: plan.seen,
+        },
+        // An older operator sends no plan.
+        None => RestoreRequest {
+            reason,
+            ..RestoreRequest::latest()
+        },
     }
 }
 
 /// Stops each etcd that has applied the WAL for an order, so that its container restarts and the order continues.
 pub(super) async fn supervise_replay(api: Arc<Api>) {
-    let parts = api.initialization.parts();
+    let initializer = api.initialization.initializer();
     loop {
-        parts.seed.replay.finished(&api.clients).await;
-        api.initialization.etcd_runs();
-        let port = wrapper_port(&parts.leases, &api.source).await;
-        if let Err(why) = stop_etcd(&api.clients, port).await
-            && let Ok(config) = api.source.member_config()
-        {
-            tracing::error!(why, "stopping etcd failed");
-            let why = format!(
-                "cannot stop etcd after it has applied the WAL ({why}); restart the etcd container"
-            );
-            let (_, instruction) = parts.leases.read(&config.name).await;
-            parts
-                .report(&instruction, OrderProgress::Failed { why }, &config)
-                .await;
-        }
-    }
-}
+        initializer.seed.replay.finished(&api.clients).await;
 
-/// An older operator sends no plan.
-fn request(instruction: &Instruction, reason: Reason) -> RestoreRequest {
-    let plan = instruction.plan;
-    RestoreRequest {
-        timeline: plan.and_then(|it| it.timeline),
-        target: plan
-            .and_then(|it| it.revision)
-            .map_or(Target::Latest, Target::Revision),
-        reason,
-        task: plan.and_then(|it| it.task),
-        seen: plan.map_or(Revision::FIRST, |it| it.seen),
+        // The poll of the local member does not reach an isolated etcd, so it has not reset the status.
+        api.initialization.on_etcd_started();
+
+        let port = wrapper_port(&initializer.leases, &api.source).await;
+        if let Err(error) = stop_etcd(&api.clients, port).await {
+            initializer.report_failed_stop(&error).await;
+        }
     }
 }

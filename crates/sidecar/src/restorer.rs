@@ -1,9 +1,12 @@
 //! Restores the member's data directory as a new single-member cluster, with a revision bump and on a new timeline.
+//!
+//! **Invariant:** a restore leaves the old data in place until its replacement is complete, and then moves it aside.
+//! [`fork::restore`] builds and verifies the new directory next to the old one, uploads it to the member's store if there
+//! is one, and swaps the directories last. A backup that cannot reach the target fails the restore: the sidecar never
+//! accepts a loss by itself.
 
-use std::fs::DirBuilder;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,16 +23,29 @@ use druid_etcd::data_dir::DataDir;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::{Identity, IdentityError, InitialCluster};
 use druid_sidecar_core::backup_report::RestoreReport;
+use druid_store::StoreError;
 use druid_store::location::Location;
 use druid_upgrade::etcd::member::MemberName;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
+use super::mounted_config::MemberConfig;
+use super::private_dir::{CreateDirError, create_private_dir};
+
 /// The member for which a backup is restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
+pub(crate) struct RestoredMember {
     pub(crate) name: MemberName,
     pub(crate) peer_urls: Vec<String>,
+}
+
+impl From<&MemberConfig> for RestoredMember {
+    fn from(config: &MemberConfig) -> Self {
+        Self {
+            name: config.name.clone(),
+            peer_urls: config.peer_urls.clone(),
+        }
+    }
 }
 
 /// What to restore from the member's own backup store.
@@ -73,11 +89,19 @@ pub(crate) struct Restorer {
 #[derive(Debug, Error)]
 pub(super) enum RestorerError {
     #[error("--restoration-temp-snapshots-dir {0}")]
-    Spool(String),
+    Spool(#[from] CreateDirError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
     Fork(#[from] ForkError),
+}
+
+#[derive(Debug, Error)]
+pub(crate) enum ListError {
+    #[error("listing timed out after {} s", LISTING_TIMEOUT.as_secs())]
+    TimedOut,
+    #[error(transparent)]
+    Store(#[from] StoreError),
 }
 
 impl Restorer {
@@ -86,11 +110,12 @@ impl Restorer {
         &self,
         location: &Location,
         listing: &Listing,
-        member: &Target,
+        member: &RestoredMember,
         request: RestoreRequest,
         limits: fork::ForkLimits,
     ) -> Result<RestoreReport, RestorerError> {
-        create_dir(&self.spool).map_err(RestorerError::Spool)?;
+        create_private_dir(&self.spool)?;
+
         let source = RestoreSource {
             runtime: &Handle::current(),
             location,
@@ -108,8 +133,16 @@ impl Restorer {
             seen: request.seen,
             limits,
         };
+
         let log = RestoreLog(Meter::new(Channel::Log));
-        let forked = fork::restore(&source, &identity(member)?, &fork, &self.dir, &log)?;
+        let forked = fork::restore(
+            &source,
+            &new_cluster_identity(member)?,
+            &fork,
+            &self.dir,
+            &log,
+        )?;
+
         let replayed = &forked.restored.replayed;
         let chain = &replayed.chain;
         tracing::info!(
@@ -125,11 +158,15 @@ impl Restorer {
         if let Some(aside) = &forked.restored.aside {
             tracing::warn!(at = %aside.display(), "the old data was moved aside");
         }
-        let last = chain.deltas.last().map_or(&chain.base, |it| &it.object);
+
+        let last_snapshot = chain
+            .deltas
+            .last()
+            .map_or(&chain.base, |delta| &delta.object);
         Ok(RestoreReport {
             reason: request.reason,
             point: replayed.point,
-            backed_up_at: Some(last.key.name.created().time()),
+            backed_up_at: Some(last_snapshot.key.name.created().time()),
             timeline: forked.timeline,
             bumped_to: forked.revision,
             at: clock::now(),
@@ -156,33 +193,31 @@ impl Observer for RestoreLog {
     }
 }
 
-pub(super) async fn list(location: &Location) -> Result<Listing, String> {
-    let listed = tokio::time::timeout(LISTING_TIMEOUT, location.listing()).await;
-    listed
-        .map_err(|_| format!("listing timed out after {} s", LISTING_TIMEOUT.as_secs()))?
-        .map_err(|error| error.to_string())
+pub(super) async fn list(location: &Location) -> Result<Listing, ListError> {
+    match tokio::time::timeout(LISTING_TIMEOUT, location.listing()).await {
+        Ok(listing) => Ok(listing?),
+        Err(_) => Err(ListError::TimedOut),
+    }
 }
 
-/// Creates a directory and its parents with mode 0700.
 pub(crate) fn create_dir(directory: &Path) -> Result<(), String> {
-    let created = DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(directory);
-    created.map_err(|error: io::Error| format!("{}: {error}", directory.display()))
+    create_private_dir(directory).map_err(|error| error.to_string())
 }
 
 /// Returns the identity of a new single-member cluster. The token is random, so that members of the previous cluster
 /// cannot mistake the new cluster for theirs.
-pub(super) fn identity(target: &Target) -> Result<Identity, IdentityError> {
-    let pairs = target.peer_urls.iter();
-    let pairs: Vec<String> = pairs
-        .map(|url| format!("{}={url}", target.name.0))
+pub(super) fn new_cluster_identity(member: &RestoredMember) -> Result<Identity, IdentityError> {
+    let RestoredMember { name, peer_urls } = member;
+    let entries: Vec<String> = peer_urls
+        .iter()
+        .map(|url| format!("{}={url}", name.0))
         .collect();
-    let random = RandomState::new().hash_one(&target.name);
+
+    let random = RandomState::new().hash_one(name);
     let token = format!("restored-{random:016x}");
-    let cluster = InitialCluster::parse(&pairs.join(","), &token)?;
-    cluster.member(&target.name, &target.peer_urls.join(","))
+
+    let cluster = InitialCluster::parse(&entries.join(","), &token)?;
+    cluster.member(name, &peer_urls.join(","))
 }
 
 #[cfg(test)]
@@ -193,11 +228,14 @@ mod tests {
 
     #[test]
     fn each_restore_creates_a_new_cluster_id() {
-        let target = Target {
+        let target = RestoredMember {
             name: MemberName("a-0".to_owned()),
             peer_urls: vec!["http://b:2380".to_owned(), "http://a:2380".to_owned()],
         };
-        let (one, two) = (identity(&target).unwrap(), identity(&target).unwrap());
+        let (one, two) = (
+            new_cluster_identity(&target).unwrap(),
+            new_cluster_identity(&target).unwrap(),
+        );
         assert_ne!(one.cluster().id(), two.cluster().id());
         assert_ne!(one.own().id, two.own().id);
     }

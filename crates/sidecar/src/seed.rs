@@ -1,13 +1,18 @@
-//! The blocking operations of a member that may become the seed of a recovery or a restore task.
+//! The operations of a member that may become the seed: the first member of the cluster that a recovery or a restore
+//! task creates. [`crate::recovery`] calls them.
+//!
+//! **Invariant:** a revision bump and a final backup include the writes that are only in the member's WAL. Both require
+//! an [`AppliedDatabase`], which only [`wal_replay`] creates.
+//!
+//! [`hold`] compares the data with the backup store, [`final_backup`] stores what the store lacks, and [`journal`] carries
+//! an order across restarts. Only [`space`] deletes data that was moved aside.
 
 pub(super) mod final_backup;
 mod hold;
+pub(super) mod journal;
+mod space;
 pub(super) mod wal_replay;
 
-use std::error::Error;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use druid_backup::meter::{Channel, Meter};
@@ -16,36 +21,69 @@ use druid_backup::restore::read::{self, ReadError};
 use druid_backup::restore::source::RestoreSource;
 use druid_backup_core::history::Fingerprint;
 use druid_backup_core::listing::Object;
-use druid_backup_core::point::{Point, Target};
+use druid_backup_core::point::Target;
 use druid_backup_core::restorable::{BaseChoice, Loss};
-use druid_backup_core::timeline::{Reason, TimelineSelector};
+use druid_backup_core::timeline::{Reason, SelectError, TimelineSelector};
 use druid_common::clock;
-use druid_common::files::volume::VolumeSpace;
-use druid_etcd::data_dir::old_data::{self, disk_usage};
-use druid_etcd::data_dir::{DataDir, database_of};
+use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd_format::Revision;
-use druid_etcd_format::data_dir::ClusterId;
+use druid_etcd_format::data_dir::IdentityError;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::initialize::{Data, OnDemand, Probe};
-use druid_sidecar_core::recovery::test_restore::Capacity;
-use druid_sidecar_core::recovery::{Lineage, Memory, Order, SeedOutcome, SeedPlan, lineage};
+use druid_sidecar_core::recovery::{Lineage, SeedPlan, lineage};
+use druid_store::StoreError;
 use druid_store::encryption::KeyError;
 use druid_store::location::Location;
-use druid_store::one_file::OneFile;
-use serde::{Deserialize, Serialize};
+use druid_store::one_file::{self, OneFile};
+use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
+use tokio::task::JoinError;
 
-use super::mounted_config::MemberConfig;
-use super::restorer::{self, create_dir, identity};
+use super::blocking::blocking;
+use super::private_dir::{CreateDirError, create_private_dir};
+use super::restorer::{RestoredMember, new_cluster_identity};
+use super::snapshot_error::NoSnapshot;
 use super::verifier::Verifier;
-use wal_replay::{Applied, WalReplay, files};
+use wal_replay::{AppliedDatabase, ReplayOn, WalReplay, WalReplayError};
 
-/// The file next to the data directory that contains the [`Journal`].
-const JOURNAL: &str = "seeded";
-
-/// Every failure ends as text in the member Lease.
-pub(crate) type Fallible<T> = Result<T, Box<dyn Error>>;
+/// Why a comparison with the backup store or a revision bump failed.
+#[derive(Debug, Error)]
+pub(crate) enum SeedError {
+    #[error("the data is not readable")]
+    UnreadableData,
+    #[error("the member has no database")]
+    NoDatabase,
+    #[error(
+        "the test restore reached revision {tested}, but this member's backup store ends earlier; check that all \
+         members use the same store, or create a task with allowDataLoss: true"
+    )]
+    StoreEndsEarly { tested: Revision },
+    #[error("the task has ended")]
+    TaskEnded,
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Spool(#[from] CreateDirError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Timeline(#[from] SelectError),
+    #[error(transparent)]
+    ReadSnapshot(#[from] ReadError),
+    #[error(transparent)]
+    TestRestore(#[from] NoSnapshot),
+    #[error(transparent)]
+    WalReplay(#[from] WalReplayError),
+    #[error(transparent)]
+    OpenDatabase(#[from] one_file::NoSnapshot),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Fork(#[from] ForkError),
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
+}
 
 #[derive(Debug)]
 pub(crate) struct Seed {
@@ -54,19 +92,6 @@ pub(crate) struct Seed {
     pub(crate) replay: WalReplay,
     /// The comparison with the store for the current hold.
     comparison: Mutex<Option<hold::Comparison>>,
-}
-
-/// What a seed order must know after a restart. The JSON field names are a stored format.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Journal {
-    task: String,
-    /// The cluster ID of the data before the order.
-    pub(crate) cluster: Option<u64>,
-    /// The volume's record before the order.
-    pub(crate) earlier: Memory,
-    /// Where the store has the data from before the order.
-    pub(crate) previous: Option<Point>,
-    pub(crate) outcome: Option<SeedOutcome>,
 }
 
 impl Seed {
@@ -79,154 +104,91 @@ impl Seed {
         }
     }
 
-    pub(crate) async fn blocking<T: Send + 'static>(
+    /// Runs synchronous methods on a blocking thread, from which they reach the store through the runtime's handle.
+    pub(crate) async fn blocking<T, E>(
         self: &Arc<Self>,
-        work: impl FnOnce(&Self, &Handle) -> Fallible<T> + Send + 'static,
-    ) -> Result<T, String> {
-        let (this, runtime) = (Arc::clone(self), Handle::current());
-        let work = move || work(&this, &runtime).map_err(|it| it.to_string());
-        tokio::task::spawn_blocking(work)
+        work: impl FnOnce(&Self, &Handle) -> Result<T, E> + Send + 'static,
+    ) -> Result<T, E>
+    where
+        T: Send + 'static,
+        E: From<JoinError> + Send + 'static,
+    {
+        let seed = Arc::clone(self);
+        let runtime = Handle::current();
+        blocking(move || work(&seed, &runtime)).await
+    }
+
+    /// Returns the database with the whole WAL applied, or `None` if an isolated etcd must run first.
+    pub(crate) async fn apply_wal(
+        self: &Arc<Self>,
+        on: ReplayOn,
+    ) -> Result<Option<AppliedDatabase>, WalReplayError> {
+        self.blocking(move |seed, _| seed.replay.advance(&seed.dir, on))
             .await
-            .map_err(|it| it.to_string())?
     }
 
-    /// Returns the cluster ID in the WAL. Safe while etcd runs.
-    pub(crate) fn cluster(&self) -> Fallible<Option<ClusterId>> {
-        Ok(self.dir.owner()?.map(|(_, cluster)| cluster))
-    }
-
-    pub(crate) fn capacity(&self, config: &MemberConfig) -> Fallible<Capacity> {
-        let VolumeSpace { free, total } = VolumeSpace::at(self.dir.same_volume())?;
-        let size = |path| fs::metadata(path).map_or(0, |it| it.len());
-        Ok(Capacity {
-            free,
-            total,
-            database: size(self.dir.database()),
-            wal: files(&self.dir, "wal")?.into_iter().map(size).sum(),
-            quota: config.file.quota().unwrap_or(u64::MAX),
-            old_data: self
-                .dir
-                .moved_aside()?
-                .iter()
-                .map(|it| disk_usage(it))
-                .sum(),
-            // Without a store, there is no restore task.
-            replays_in_place: !config.file.several() || self.store.is_none(),
-        })
-    }
-
-    /// Deletes the data that a restore task has just backed up, tested and replaced, if it leaves no space for the undo.
-    /// `kept` was moved aside earlier, and may have writes that the store lacks.
-    pub(crate) fn free_space_for_undo(
-        &self,
-        config: &MemberConfig,
-        kept: &[PathBuf],
-    ) -> Fallible<()> {
-        for path in self
-            .dir
-            .moved_aside()?
-            .iter()
-            .filter(|it| !kept.contains(it))
-        {
-            if !self
-                .capacity(config)?
-                .fits_undo(fs::metadata(database_of(path))?.len())
-            {
-                old_data::delete(path)?;
-                tracing::warn!(path = %path.display(), "deleted the old data to free space; the backup store has it");
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the stored journal of a task, or else a new one.
-    pub(crate) fn journal(&self, task: String) -> Fallible<Journal> {
-        let stored = match fs::read(self.dir.same_volume().join(JOURNAL)) {
-            Ok(text) => serde_json::from_slice::<Journal>(&text).ok(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(error.into()),
-        };
-        if let Some(stored) = stored.filter(|it| it.task == task) {
-            return Ok(stored);
-        }
-        // A record that belongs to no task has the same effect as none.
-        let none = Memory {
-            task: String::new(),
-            order: Order::Hold,
-            begun: false,
-        };
-        Ok(Journal {
-            task,
-            cluster: self.cluster()?.map(|it| it.0),
-            earlier: self.dir.recovered()?.unwrap_or(none),
-            previous: None,
-            outcome: None,
-        })
-    }
-
-    pub(crate) fn write_journal(&self, journal: &Journal) -> Fallible<()> {
-        let directory = self.dir.same_volume();
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        file.write_all(&serde_json::to_vec(journal)?)?;
-        file.as_file().sync_all()?;
-        file.persist(directory.join(JOURNAL))?;
-        Ok(File::open(directory)?.sync_all()?)
-    }
-
-    pub(crate) fn compare(&self, runtime: &Handle) -> Fallible<Lineage> {
+    /// Checks whether the store has a later state of the data. Without a store, the data is current.
+    fn compare_with_store(&self, runtime: &Handle) -> Result<Lineage, SeedError> {
         let Some(store) = &self.store else {
             return Ok(Lineage::Current);
         };
+
         let Data::Readable {
             log: OnDemand::Found(reached),
             ..
         } = self.dir.inspect(&[Probe::Log])?.data
         else {
-            return Err("the data is not readable".into());
+            return Err(SeedError::UnreadableData);
         };
         let local = self
             .dir
             .local_history(reached)?
-            .ok_or("the member has no database")?;
+            .ok_or(SeedError::NoDatabase)?;
+
         let listing = runtime.block_on(store.location.listing())?;
-        lineage::compare(&listing, store.writer.as_deref(), &local, |object, at| {
-            stored_fingerprint(store, runtime, object, Some(at))
-        })
+        lineage::compare(
+            &listing,
+            store.writer.as_deref(),
+            &local,
+            |object, revision| stored_fingerprint(store, runtime, object, Some(revision)),
+        )
     }
 
     /// Fails if the backup ends before the test restore, which another member may have run on another store.
-    pub(crate) fn require_tested_revision(&self, runtime: &Handle, plan: SeedPlan) -> Fallible<()> {
-        let Some((store, tested)) = self.store.as_ref().zip(plan.tested) else {
+    pub(crate) fn require_tested_revision(
+        &self,
+        runtime: &Handle,
+        plan: SeedPlan,
+    ) -> Result<(), SeedError> {
+        let (Some(store), Some(tested)) = (&self.store, plan.tested) else {
             return Ok(());
         };
+
         let listing = runtime.block_on(store.location.listing())?;
         let listing =
             listing.select(plan.timeline.map(TimelineSelector), store.writer.as_deref())?;
-        // A full snapshot can have more revisions than its name shows.
-        if listing.timeline().last() >= Some(tested)
-            || store
-                .replay(runtime, &listing, Target::Latest)?
-                .point
-                .revision
-                >= tested
-        {
+        if listing.timeline().last() >= Some(tested) {
             return Ok(());
         }
-        let why = format!(
-            "the test restore reached revision {tested}, but this member's backup store ends earlier; check that all \
-             members use the same store, or create a task with allowDataLoss: true"
-        );
-        Err(why.into())
+
+        // A full snapshot can have more revisions than its name shows.
+        let replayed = store.replay(runtime, &listing, Target::Latest)?;
+        if replayed.point.revision < tested {
+            return Err(SeedError::StoreEndsEarly { tested });
+        }
+        Ok(())
     }
 
-    /// Replaces the data directory with a new cluster that has the same data at a bumped revision.
-    pub(crate) fn bump(
+    /// Replaces the data directory with a new cluster that has the same data at a revision above `seen`. The old
+    /// directory is moved aside.
+    pub(crate) fn bump_revision(
         &self,
         runtime: &Handle,
-        applied: &Applied,
-        member: &restorer::Target,
+        applied: &AppliedDatabase,
+        member: &RestoredMember,
         seen: Revision,
-    ) -> Fallible<RestoreReport> {
+    ) -> Result<RestoreReport, SeedError> {
+        // A bump is a restore whose only snapshot is the member's own database.
         let spool = self.dir.same_volume();
         let file = OneFile::open(&applied.database)?.or_copied(spool)?;
         let location = Location::one_file(file, &applied.database);
@@ -239,24 +201,29 @@ impl Seed {
             loss: Loss::Refused,
             spool,
         };
+
         let mut fork = Fork {
-            destination: self.store.as_ref().map(|it| &it.location),
+            destination: self.store.as_ref().map(|store| &store.location),
             reason: Reason::Recovery,
             task: None,
-            writer: self.store.as_ref().and_then(|it| it.writer.clone()),
+            writer: self.store.as_ref().and_then(|store| store.writer.clone()),
             seen: seen.max(applied.revision),
             limits: fork::ForkLimits::default(),
         };
-        let identity = identity(member)?;
+        let identity = new_cluster_identity(member)?;
         let meter = Meter::new(Channel::Log);
-        let mut forked = fork::restore(&source, &identity, &fork, &self.dir, &meter);
-        if let Err(error @ (ForkError::Store(_) | ForkError::Upload(_))) = &forked {
-            // The snapshotter starts the timeline once the store is available.
-            tracing::warn!(%error, "storing the new timeline failed; bumping the revision without it");
-            fork.destination = None;
-            forked = fork::restore(&source, &identity, &fork, &self.dir, &meter);
-        }
-        let forked = forked?;
+
+        let forked = match fork::restore(&source, &identity, &fork, &self.dir, &meter) {
+            // An outage of the store must not keep the cluster down. The snapshotter starts the timeline once the store
+            // is available.
+            Err(error @ (ForkError::Store(_) | ForkError::Upload(_))) => {
+                tracing::warn!(%error, "storing the new timeline failed; bumping the revision without it");
+                fork.destination = None;
+                fork::restore(&source, &identity, &fork, &self.dir, &meter)?
+            }
+            result => result?,
+        };
+
         Ok(RestoreReport {
             reason: Reason::Recovery,
             point: forked.restored.replayed.point,
@@ -268,46 +235,26 @@ impl Seed {
     }
 }
 
-/// Returns `None` if the snapshot is corrupt, is refused as plaintext, or no longer has the revision.
-pub(crate) fn stored_fingerprint(
+/// Returns `None` if the snapshot is corrupt, is archived, is refused as plaintext, or no longer has the revision.
+fn stored_fingerprint(
     store: &Verifier,
     runtime: &Handle,
     object: &Object,
-    at: Option<Revision>,
-) -> Fallible<Option<Fingerprint>> {
-    create_dir(&store.spool)?;
-    match read::fingerprint_at(runtime, &store.location.store, object, at, &store.spool) {
+    revision: Option<Revision>,
+) -> Result<Option<Fingerprint>, SeedError> {
+    create_private_dir(&store.spool)?;
+
+    match read::fingerprint_at(
+        runtime,
+        &store.location.store,
+        object,
+        revision,
+        &store.spool,
+    ) {
         Err(ReadError::Damaged(_)) => Ok(None),
         Err(ReadError::Store(error)) if error.is_archived() => Ok(None),
         // The first encrypted full snapshot can have the same revision.
         Err(ReadError::Store(error)) if error.key_error() == Some(&KeyError::Plaintext) => Ok(None),
         read => Ok(read?),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::mounted_config;
-
-    #[test]
-    fn only_the_data_just_replaced_is_deleted_and_only_for_lack_of_space() {
-        let volume = tempfile::tempdir().unwrap();
-        let seed = Seed::new(DataDir::new(&volume.path().join("data")).unwrap(), None);
-        let keys = serde_json::json!({
-            "name": "a", "initial-cluster": "a=http://localhost:2380", "initial-advertise-peer-urls": "http://localhost:2380",
-        });
-        let source = mounted_config::Source::new(None, None, None).or("a", keys);
-        let config = source.unwrap().member_config().unwrap();
-        // The files are sparse.
-        let [earlier, small, _large] = [1 << 43, 1, 1 << 43].map(|bytes| {
-            create_dir(&seed.dir.file("member/snap")).unwrap();
-            let database = File::create(seed.dir.database()).unwrap();
-            database.set_len(bytes).unwrap();
-            seed.dir.move_aside(clock::now()).unwrap().unwrap()
-        });
-        seed.free_space_for_undo(&config, std::slice::from_ref(&earlier))
-            .unwrap();
-        assert_eq!(seed.dir.moved_aside().unwrap(), [earlier, small]);
     }
 }

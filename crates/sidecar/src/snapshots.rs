@@ -39,13 +39,13 @@ pub(crate) struct Deadlines {
 /// Whether the backups are up to date.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct BackupHealth {
-    pub(crate) good: bool,
+    pub(crate) is_healthy: bool,
     /// Whether writes reach the store. They also do during a conflict with another history.
     pub(crate) is_backed_up: bool,
     /// A human-readable description.
-    pub(crate) says: String,
+    pub(crate) message: String,
     /// The age of the latest state that is backed up, in seconds.
-    pub(crate) age: Option<f64>,
+    pub(crate) age_seconds: Option<f64>,
 }
 
 /// The snapshotter, which is active while this member is the leader.
@@ -103,8 +103,8 @@ impl MemberSnapshots {
     async fn answer(&self, answer: Answer) -> Result<Value, NoSnapshot> {
         match answer {
             Answer::Taken(object) => {
-                let asked = self.handle.immutable_until(&object);
-                let until = match tokio::time::timeout(self.deadlines.quick, asked).await {
+                let request = self.handle.immutable_until(&object);
+                let until = match tokio::time::timeout(self.deadlines.quick, request).await {
                     Ok(Ok(until)) => until,
                     // The snapshot was uploaded even if its immutability period is unknown.
                     Ok(Err(_)) | Err(_) => None,
@@ -118,8 +118,8 @@ impl MemberSnapshots {
 
     /// Returns the latest snapshot chain, as the body for `/snapshot/latest`.
     pub(crate) async fn latest(&self) -> Result<Value, NoSnapshot> {
-        let asked = tokio::time::timeout(self.deadlines.quick, self.handle.latest()).await;
-        let (listing, listed) = asked
+        let request = tokio::time::timeout(self.deadlines.quick, self.handle.latest()).await;
+        let (listing, listed) = request
             .map_err(|_| NoSnapshot::Failed("listing the backup store timed out".to_owned()))?
             .map_err(|error| NoSnapshot::Failed(error.to_string()))?;
         let describe_object = |object: &Object| {
@@ -156,8 +156,8 @@ impl MemberSnapshots {
 
     /// Reports excessive access permissions on the store.
     pub(crate) async fn access(&self) -> Result<Value, NoSnapshot> {
-        let asked = tokio::time::timeout(self.deadlines.quick, self.handle.access()).await;
-        let access = asked
+        let request = tokio::time::timeout(self.deadlines.quick, self.handle.access()).await;
+        let access = request
             .map_err(|_| NoSnapshot::Failed("the backup store request timed out".to_owned()))?
             .map_err(|error| NoSnapshot::Failed(error.to_string()))?;
         Ok(json!(access))
@@ -185,19 +185,19 @@ impl MemberSnapshots {
     pub(crate) fn health(&self) -> BackupHealth {
         if self.state.has_changed().is_err() {
             return BackupHealth {
-                good: false,
+                is_healthy: false,
                 is_backed_up: false,
-                says: "snapshots have stopped because the sidecar is shutting down".to_owned(),
-                age: None,
+                message: "snapshots have stopped because the sidecar is shutting down".to_owned(),
+                age_seconds: None,
             };
         }
         let state = self.state.borrow();
-        let as_of = state.as_of.filter(|_| state.active);
+        let as_of = if state.active { state.as_of } else { None };
         BackupHealth {
-            good: state.health.is_good(),
+            is_healthy: state.health.is_good(),
             is_backed_up: state.health.is_good() || matches!(state.health, Health::Diverged(_)),
-            says: state.health.to_string(),
-            age: as_of.map(|it| age(it, clock::now())),
+            message: state.health.to_string(),
+            age_seconds: as_of.map(|it| age(it, clock::now())),
         }
     }
 
@@ -214,17 +214,15 @@ impl MemberSnapshots {
         };
         let known = tokio::time::timeout(self.deadlines.quick, known).await;
         known.ok().flatten().ok_or_else(|| {
-            let health = self.health().says;
+            let health = self.health().message;
             NoSnapshot::Failed(format!("the cluster has no stored snapshot yet ({health})"))
         })
     }
 
     /// Records the result of a poll of the local member.
     pub(crate) fn sample(&self, revision: Revision, leadership: &Leadership) {
-        let (mut rpo, now) = (
-            self.rpo.lock().unwrap_or_else(PoisonError::into_inner),
-            clock::now(),
-        );
+        let mut rpo = self.rpo.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = clock::now();
         rpo.sample(revision, now);
         if *leadership != Leadership::Unknown {
             rpo.set_leader(*leadership == Leadership::Leads, now);

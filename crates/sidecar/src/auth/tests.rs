@@ -34,9 +34,9 @@ async fn assert_empty_password(node: &Node, is_empty: bool) {
         );
     }
     until("the database has the same password", || {
-        Inspection::of(&node.data.join("member/snap/db"), None, &Verified::new()).is_ok_and(|it| {
-            it.stored.is_enabled && it.empty_passwords.as_deref() == is_empty.then_some(ROOT)
-        })
+        Inspection::read(&node.data.join("member/snap/db"), None, &Verified::new()).is_ok_and(
+            |it| it.stored.is_enabled && it.empty_passwords.as_deref() == is_empty.then_some(ROOT),
+        )
     });
 }
 

@@ -1,15 +1,21 @@
 //! Joins the cluster that the start decision has found, as a learner.
+//!
+//! **Invariant:** a joining member changes the membership of no other cluster, and does not bootstrap its own. Every
+//! change starts from [`Initializer::cluster_to_join`], which accepts only the cluster of the decision. etcd receives no
+//! configuration until that cluster has returned its member list: see [`Initializer::peers_to_render`].
 
 use std::time::{Duration, Instant};
 
-use druid_etcd::{Client, Kind};
+use druid_etcd::{self as etcd, Client, Kind};
 use druid_sidecar_core::initialize::{Action, LeaseInstruction};
 use druid_sidecar_core::membership::{Listed, PeerState};
 use druid_sidecar_core::metrics::Work;
 use druid_sidecar_core::shared::{Shared, Sharing, VolumeRecord};
 use druid_upgrade::etcd::member::MemberId;
 
-use super::{InitError, Parts};
+use super::{InitError, Initializer};
+use crate::data::DataError;
+use crate::leases::MemberLease;
 use crate::members::{Addresses, Found, LIVENESS_TIMEOUT, Retries};
 use crate::mounted_config::MemberConfig;
 
@@ -33,45 +39,114 @@ pub(super) fn addresses(config: &MemberConfig, shared: Option<&Shared>) -> Addre
     }
 }
 
-impl Parts {
-    /// Copies the other Etcd's members to the volume, so that a restarted sidecar can complete the join.
-    pub(super) async fn record_join(
-        &self,
-        sharing: &Sharing,
-        action: Action,
-    ) -> Result<(), InitError> {
-        let Some(shared) = sharing.shared.clone().filter(|_| action.joins()) else {
+impl Initializer {
+    /// Removes this member from the cluster and joins again. A failed removal leaves the data unchanged.
+    pub(super) async fn rejoin(&self, config: &MemberConfig) -> Result<(), InitError> {
+        let (client, cluster) = self.cluster_to_join(config).await?;
+        if let Some(own) = own_entry(&cluster.members, config) {
+            let removal = client.member_remove(own.id, MEMBERSHIP_TIMEOUT);
+            self.timed(Work::RemoveMember, removal)
+                .await
+                .map_err(InitError::Join)?;
+            tracing::warn!(member = %own.id, "member removed in order to rejoin without data");
+        }
+
+        self.join(config).await
+    }
+
+    /// Moves the data aside, and adds this member as a learner. The data stays aside if the cluster refuses.
+    pub(super) async fn join(&self, config: &MemberConfig) -> Result<(), InitError> {
+        self.move_data_aside().await?;
+
+        let started_at = Instant::now();
+        let mut added = self.add_learner(config).await;
+        for pause in JOIN_RETRY_DELAYS {
+            let Err(error) = &added else { break };
+            tracing::warn!(%error, ?pause, "joining failed; retrying");
+            tokio::time::sleep(pause).await;
+
+            if !may_still_join(&self.read_lease(config).await?) {
+                break;
+            }
+            added = self.add_learner(config).await;
+        }
+
+        self.members.invalidate_cache();
+        self.metrics
+            .with(|metrics| metrics.took(Work::AddLearner, added.is_ok(), started_at.elapsed()));
+        added?;
+
+        Ok(self.end_rejoin().await?)
+    }
+
+    async fn add_learner(&self, config: &MemberConfig) -> Result<(), InitError> {
+        let (client, cluster) = self.cluster_to_join(config).await?;
+
+        // An earlier request may have succeeded even though its response was lost.
+        let is_added = cluster
+            .members
+            .iter()
+            .any(|member| !has_started(member) && is_this_member(member, config));
+        if is_added {
             return Ok(());
-        };
-        let record = VolumeRecord {
-            shared,
-            is_rejoining: action != Action::Follow,
-        };
-        self.data
-            .remember_shared(Some(record))
+        }
+
+        match client
+            .member_add_learner(&config.peer_urls, MEMBERSHIP_TIMEOUT)
             .await
-            .map_err(InitError::Data)
+        {
+            Ok(id) => {
+                tracing::info!(member = %id, "joined as a learner");
+                Ok(())
+            }
+            Err(error) => Err(self.explain_failed_join(error, &cluster.members).await),
+        }
     }
 
-    /// Ends the permission to join a shared cluster that does not list this member.
-    async fn end_rejoin(&self) -> Result<(), InitError> {
-        let record = self.recorded_members().await?.map(|shared| VolumeRecord {
-            shared,
-            is_rejoining: false,
-        });
-        self.data
-            .remember_shared(record)
-            .await
-            .map_err(InitError::Data)
+    /// Adds the members that are down to a refusal, because etcd does not name them.
+    async fn explain_failed_join(&self, source: etcd::Error, members: &[Listed]) -> InitError {
+        let mut down = Vec::new();
+        if let Kind::Refused(_) = source.kind {
+            for member in members {
+                if has_started(member) && self.connect_to(member).await.is_none() {
+                    down.push(member.name.to_string());
+                }
+            }
+        }
+
+        if down.is_empty() {
+            InitError::Join(source)
+        } else {
+            InitError::JoinBlocked { source, down }
+        }
     }
 
-    async fn recorded_members(&self) -> Result<Option<Shared>, InitError> {
-        Ok(self
-            .data
-            .shared()
+    /// Promotes this member from a learner to a voting member.
+    pub(crate) async fn promote(&self) -> Result<MemberId, InitError> {
+        let config = self.source.member_config()?;
+        let (mut client, cluster) = self.cluster_to_join(&config).await?;
+        let own = own_entry(&cluster.members, &config).ok_or(InitError::NoClusterToJoin)?;
+
+        // With authentication, a follower cannot forward the request, so it goes to the leader if that is reachable.
+        let responder = client
+            .status(MEMBERSHIP_TIMEOUT)
             .await
-            .map_err(InitError::Data)?
-            .map(|it| it.shared))
+            .map_err(InitError::Join)?;
+        if responder.id != responder.leader
+            && let Some(leader) = cluster
+                .members
+                .iter()
+                .find(|member| member.id == responder.leader)
+            && let Some(leader_client) = self.connect_to(leader).await
+        {
+            client = leader_client;
+        }
+
+        client
+            .member_promote(own.id, MEMBERSHIP_TIMEOUT)
+            .await
+            .map_err(InitError::Join)?;
+        Ok(own.id)
     }
 
     /// Returns the members for etcd's configuration, or `None` if etcd would bootstrap a cluster without them.
@@ -80,144 +155,92 @@ impl Parts {
         if shared.is_none() && !config.file.several() {
             return Some(PeerState::Silent);
         }
-        let needs_list = shared.is_some() && self.data.owner().await.ok()?.is_none();
-        let seen = self
+
+        // The volume shows that a member of a shared cluster is joining, even after a restart of the sidecar.
+        let joins_shared_cluster = shared.is_some() && self.data.owner().await.ok()?.is_none();
+        let peers = self
             .members
             .recent(&addresses(config, shared.as_ref()))
             .await?;
-        (seen != PeerState::Silent || !needs_list).then_some(seen)
-    }
-
-    /// Promotes this member. With authentication, a follower cannot forward the request, so it goes to the leader if that is
-    /// reachable.
-    pub(crate) async fn promote(&self) -> Result<MemberId, InitError> {
-        let config = self.source.member_config()?;
-        let (mut client, cluster) = self.cluster_to_join(&config).await?;
-        let own = cluster
-            .members
-            .iter()
-            .find(|it| it.is(&config.name, &config.peer_urls))
-            .ok_or(InitError::Silent)?;
-        let status = client
-            .status(MEMBERSHIP_TIMEOUT)
-            .await
-            .map_err(InitError::Join)?;
-        if let Some(leader) = cluster
-            .members
-            .iter()
-            .find(|it| it.id == status.leader && it.id != status.id)
-        {
-            client = self.client_of(leader).await.unwrap_or(client);
+        if joins_shared_cluster && peers == PeerState::Silent {
+            return None;
         }
-        client
-            .member_promote(own.id, MEMBERSHIP_TIMEOUT)
-            .await
-            .map_err(InitError::Join)?;
-        Ok(own.id)
+        Some(peers)
     }
 
+    /// Returns the current member list of the cluster on which the start decision was based.
     pub(crate) async fn cluster_to_join(&self, config: &MemberConfig) -> Result<Found, InitError> {
-        let at = addresses(config, self.recorded_members().await?.as_ref());
+        let addresses = addresses(config, self.recorded_members().await?.as_ref());
         self.members
-            .current(&at, Retries::Never)
+            .current(&addresses, Retries::Never)
             .await
-            .ok_or(InitError::Silent)
-    }
-
-    /// Removes this member and joins again. A failed removal leaves the data unchanged.
-    pub(super) async fn rejoin(&self, config: &MemberConfig) -> Result<(), InitError> {
-        let (client, cluster) = self.cluster_to_join(config).await?;
-        if let Some(own) = cluster
-            .members
-            .iter()
-            .find(|it| it.is(&config.name, &config.peer_urls))
-        {
-            let began = Instant::now();
-            let done = client.member_remove(own.id, MEMBERSHIP_TIMEOUT).await;
-            self.metrics
-                .with(|it| it.took(Work::RemoveMember, done.is_ok(), began.elapsed()));
-            done.map_err(InitError::Join)?;
-            tracing::warn!(member = %own.id, "member removed in order to rejoin without data");
-        }
-        self.join(config).await
-    }
-
-    pub(super) async fn join(&self, config: &MemberConfig) -> Result<(), InitError> {
-        self.move_data_aside().await?;
-        let began = Instant::now();
-        let mut done = self.add_learner(config).await;
-        for pause in JOIN_RETRY_DELAYS {
-            let Err(error) = &done else { break };
-            tracing::warn!(%error, ?pause, "joining failed; retrying");
-            tokio::time::sleep(pause).await;
-            // A reverted scale-out or the end of a move may have excluded this member since the start decision.
-            let lease = self.lease(config).await?;
-            let leaves = matches!(
-                lease.instruction,
-                LeaseInstruction::Leave | LeaseInstruction::Malformed { leaves: true, .. }
-            );
-            if leaves || lease.sharing.is_retired || lease.sharing.unknown.is_some() {
-                break;
-            }
-            done = self.add_learner(config).await;
-        }
-        self.members.forget();
-        self.metrics
-            .with(|it| it.took(Work::AddLearner, done.is_ok(), began.elapsed()));
-        done?;
-        self.end_rejoin().await
-    }
-
-    async fn add_learner(&self, config: &MemberConfig) -> Result<(), InitError> {
-        let (client, cluster) = self.cluster_to_join(config).await?;
-        // An earlier request may have succeeded even though its response was lost.
-        if cluster
-            .members
-            .iter()
-            .any(|it| it.name.0.is_empty() && it.is(&config.name, &config.peer_urls))
-        {
-            return Ok(());
-        }
-        let error = match client
-            .member_add_learner(&config.peer_urls, MEMBERSHIP_TIMEOUT)
-            .await
-        {
-            Ok(id) => {
-                tracing::info!(member = %id, "joined as a learner");
-                return Ok(());
-            }
-            Err(error) => error,
-        };
-        let mut down = Vec::new();
-        if let Kind::Refused(_) = error.kind {
-            for member in &cluster.members {
-                if !member.name.0.is_empty() && self.client_of(member).await.is_none() {
-                    down.push(member.name.to_string());
-                }
-            }
-        }
-        Err(if down.is_empty() {
-            InitError::Join(error)
-        } else {
-            InitError::JoinBlocked {
-                error,
-                down: down.join(", "),
-            }
-        })
+            .ok_or(InitError::NoClusterToJoin)
     }
 
     /// Returns a client for the first of its client URLs at which a member responds.
-    pub(super) async fn client_of(&self, member: &Listed) -> Option<Client> {
+    pub(super) async fn connect_to(&self, member: &Listed) -> Option<Client> {
         for url in &member.client_urls {
             if let Ok(client) = self.clients.at(url)
-                && client
-                    .status(LIVENESS_TIMEOUT)
-                    .await
-                    .is_ok_and(|it| it.id == member.id)
+                && let Ok(responder) = client.status(LIVENESS_TIMEOUT).await
+                && responder.id == member.id
             {
                 return Some(client);
             }
         }
         None
     }
+
+    /// During a move, copies the other Etcd's members to the volume, so that a restarted sidecar can complete the join.
+    pub(super) async fn record_join(
+        &self,
+        sharing: &Sharing,
+        action: Action,
+    ) -> Result<(), DataError> {
+        let Some(shared) = sharing.shared.clone() else {
+            return Ok(());
+        };
+
+        let record = VolumeRecord {
+            shared,
+            is_rejoining: action != Action::Follow,
+        };
+        self.data.record_shared_cluster(Some(record)).await
+    }
+
+    /// Ends the permission to join a shared cluster that does not list this member.
+    async fn end_rejoin(&self) -> Result<(), DataError> {
+        let record = self.recorded_members().await?.map(|shared| VolumeRecord {
+            shared,
+            is_rejoining: false,
+        });
+        self.data.record_shared_cluster(record).await
+    }
+
+    async fn recorded_members(&self) -> Result<Option<Shared>, DataError> {
+        let record = self.data.shared_cluster().await?;
+        Ok(record.map(|record| record.shared))
+    }
+}
+
+/// A reverted scale-out or the end of a move may have excluded this member since the start decision. A required Lease
+/// that is unreadable could hide either.
+fn may_still_join(lease: &MemberLease) -> bool {
+    let must_leave = matches!(
+        lease.instruction,
+        LeaseInstruction::Leave | LeaseInstruction::Malformed { leaves: true, .. }
+    );
+    !must_leave && !lease.sharing.is_retired && lease.sharing.unknown.is_none()
+}
+
+fn own_entry<'a>(members: &'a [Listed], config: &MemberConfig) -> Option<&'a Listed> {
+    members.iter().find(|member| is_this_member(member, config))
+}
+
+fn is_this_member(member: &Listed, config: &MemberConfig) -> bool {
+    member.is(&config.name, &config.peer_urls)
+}
+
+/// etcd lists an added member without a name until its first start.
+fn has_started(member: &Listed) -> bool {
+    !member.name.0.is_empty()
 }

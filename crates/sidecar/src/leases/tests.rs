@@ -171,7 +171,11 @@ async fn api_error_names_the_lease() {
         "GET of Lease delta failed: 500 Internal Server Error: etcdserver: request timed out";
     assert_eq!(error, expected);
     // An unreadable Lease makes the run history unknown.
-    let (ran, reported) = leases.read(&"m".into()).await;
+    let MemberLease {
+        ran,
+        instruction: reported,
+        ..
+    } = leases.member(&"m".into()).await;
     assert!(matches!(
         (ran, reported),
         (RunHistory::Unknown(_), LeaseInstruction::Unknown(_))

@@ -5,15 +5,30 @@ use std::time::Duration;
 use druid_etcd::compare::hashes;
 use druid_sidecar_core::maintenance::comparison::{Groups, Reading};
 use druid_upgrade::etcd::cluster::Hashes;
+use thiserror::Error;
 
-use crate::defragment::healthy_cluster;
-use crate::delegate::Delegate;
+use crate::defragment::{HealthError, healthy_cluster};
+use crate::delegate::{Delegate, DelegateError};
+
+#[derive(Debug, Error)]
+pub(super) enum ComparisonError {
+    #[error("the membership has changed")]
+    MembershipChanged,
+    #[error("{why}")]
+    UnknownHashes { why: String },
+    #[error("two readings gave no common result")]
+    ReadingsDiffer,
+    #[error(transparent)]
+    Unhealthy(#[from] HealthError),
+    #[error(transparent)]
+    Sidecar(#[from] DelegateError),
+}
 
 /// Returns the members grouped by equal data, `None` for a single member, or why the comparison is inconclusive.
 pub(super) async fn compare(
     sidecars: &Delegate,
     between_readings: Duration,
-) -> Result<Option<Groups>, String> {
+) -> Result<Option<Groups>, ComparisonError> {
     let Some(first) = read(sidecars).await? else {
         return Ok(None);
     };
@@ -21,7 +36,9 @@ pub(super) async fn compare(
         return Ok(Some(groups));
     }
     tokio::time::sleep(between_readings).await;
-    let second = read(sidecars).await?.ok_or("the membership has changed")?;
+    let second = read(sidecars)
+        .await?
+        .ok_or(ComparisonError::MembershipChanged)?;
     match (second.conclusion(&first), second.hashes) {
         (Some(groups), hashes) => {
             if groups.len() > 1 {
@@ -29,14 +46,14 @@ pub(super) async fn compare(
             }
             Ok(Some(groups))
         }
-        (None, Hashes::Unknown(why)) => Err(why),
+        (None, Hashes::Unknown(why)) => Err(ComparisonError::UnknownHashes { why }),
         (None, Hashes::Equal { .. } | Hashes::Different { .. }) => {
-            Err("two readings gave no common result".to_owned())
+            Err(ComparisonError::ReadingsDiffer)
         }
     }
 }
 
-async fn read(sidecars: &Delegate) -> Result<Option<Reading>, String> {
+async fn read(sidecars: &Delegate) -> Result<Option<Reading>, ComparisonError> {
     let (mut members, cluster) = healthy_cluster(&sidecars.clients).await?;
     if members.len() < 2 {
         return Ok(None);

@@ -1,14 +1,19 @@
 //! Completes the backup of a stopped cluster, so that a restore task can be undone without losing a write.
 //!
-//! The missing revisions are stored as a delta snapshot, and a test restore proves the result. A full snapshot is the
-//! last resort, because it lets garbage collection delete the deltas that lead to the task's target.
+//! **Invariant:** [`store`] returns a point only after a test restore has reached the revision of the data, or after it
+//! has verified the database and uploaded it as a full snapshot. The caller may delete the data on that evidence.
+//!
+//! The missing revisions are stored as a delta snapshot if possible. A full snapshot is the last resort, because it lets
+//! garbage collection delete the deltas that lead to the task's target.
 
-use std::io::Write as _;
+use std::convert::Infallible;
+use std::io::{self, Write as _};
 
 use druid_backup::meter::{Channel, Meter};
 use druid_backup::restore::data_dir::verify_database;
 use druid_backup::restore::upload;
 use druid_backup::timelines::{author, write_record};
+use druid_backup_core::CopyError;
 use druid_backup_core::auth::AuthState;
 use druid_backup_core::codec::Codec;
 use druid_backup_core::database::consistent_index;
@@ -17,50 +22,196 @@ use druid_backup_core::listing::{Listing, time_of_next_full};
 use druid_backup_core::names::{Key, Name, UnixSeconds};
 use druid_backup_core::origin::Origin;
 use druid_backup_core::point::{Point, Target};
-use druid_backup_core::timeline::Reason;
+use druid_backup_core::timeline::{Reason, Timeline};
 use druid_backup_core::writer::locate::{Cluster, Evidence, Located, locate};
 use druid_common::files::read_at::FileAt;
+use druid_etcd::data_dir::DataDirError;
+use druid_etcd_format::Revision;
 use druid_sidecar_core::recovery::final_delta;
+use druid_store::StoreError;
 use druid_store::codec::{Packer, Packing};
 use druid_store::encrypted::{require_keys, upload_name};
 use druid_store::put::put_bytes;
+use thiserror::Error;
 use tokio::runtime::Handle;
+use tokio::task::JoinError;
 
-use super::wal_replay::Applied;
-use super::{Fallible, Seed, stored_fingerprint};
+use super::wal_replay::AppliedDatabase;
+use super::{Seed, SeedError, stored_fingerprint};
+use crate::data::cluster_id;
 use crate::snapshot_error::NoSnapshot;
 use crate::verifier::Verifier;
 
+#[derive(Debug, Error)]
+pub(crate) enum FinalBackupError {
+    #[error("no backup store is configured")]
+    NoStore,
+    #[error("the WAL has no cluster ID")]
+    NoClusterId,
+    #[error("the system clock is before 1970")]
+    ClockBeforeEpoch,
+    #[error("{0}")]
+    Verification(String),
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Database(#[from] CopyError<io::Error, Infallible>),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Comparison(#[from] SeedError),
+    #[error(transparent)]
+    TestRestore(#[from] NoSnapshot),
+    #[error(transparent)]
+    Upload(#[from] upload::UploadError),
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
+}
+
 /// Returns the point that restores the data. Returns `None` for outdated data that the store has continued but can no
 /// longer reproduce. Blocks, and is idempotent.
-pub(crate) fn store(seed: &Seed, runtime: &Handle, applied: &Applied) -> Fallible<Option<Point>> {
-    let store = seed.store.as_ref().ok_or("no backup store is configured")?;
-    let (location, revision) = (&store.location, applied.revision);
-    let database = FileAt::open(&applied.database)?;
-    let author = author(
-        seed.cluster()?.ok_or("the WAL has no cluster ID")?,
-        store.writer.clone(),
-        Origin::of_database(&database)?,
-    );
-    let now = author.now;
-    let created = UnixSeconds::of(now).ok_or("the system clock is before 1970")?;
-    let cluster = Cluster {
-        revision,
-        raft_index: consistent_index(&database)?,
-        has_quorum: true,
-        author,
-        takes_deltas: true,
-        disputed: None,
-    };
-    let (listing, history) = own_timeline(store, runtime, &cluster, &database)?;
+pub(crate) fn store(
+    seed: &Seed,
+    runtime: &Handle,
+    applied: &AppliedDatabase,
+) -> Result<Option<Point>, FinalBackupError> {
+    let backup = FinalBackup::open(seed, runtime, applied)?;
+    let (listing, history) = backup.own_timeline()?;
     let timeline = listing.timeline();
-    let key = |name| Key::new(&location.prefix, name).in_layout(timeline.layout());
 
-    let mut stored = timeline.last();
-    if let Some(last) = stored.filter(|_| history == History::Same)
-        && let Some(name) = Name::delta(last.next(), revision, created, Codec::Plain)
-        && let Some(delta) = final_delta::encode(&database, last, now)
+    // A delta is valid only on top of snapshots that are proven to have the history of the data.
+    let mut last_stored = timeline.last();
+    if history == History::Same
+        && let Some(last) = last_stored
+        && backup.try_store_delta(timeline, last)?
     {
+        last_stored = Some(applied.revision);
+    }
+
+    if let Some(last) = last_stored
+        && last >= applied.revision
+    {
+        match backup.test_restore(timeline, last)? {
+            Coverage::Restorable(point) => return Ok(Some(point)),
+            Coverage::Superseded => return Ok(None),
+            Coverage::NeedsFullSnapshot => {}
+        }
+    }
+
+    backup.store_full_snapshot(&listing).map(Some)
+}
+
+/// What a test restore shows about a timeline that reaches the revision of the data.
+enum Coverage {
+    Restorable(Point),
+    /// The timeline has later revisions, and can no longer restore the revision of the data.
+    Superseded,
+    NeedsFullSnapshot,
+}
+
+struct FinalBackup<'a> {
+    store: &'a Verifier,
+    runtime: &'a Handle,
+    database: FileAt,
+    /// The stopped cluster, as its snapshotter would describe it.
+    cluster: Cluster,
+    created: UnixSeconds,
+}
+
+impl<'a> FinalBackup<'a> {
+    fn open(
+        seed: &'a Seed,
+        runtime: &'a Handle,
+        applied: &AppliedDatabase,
+    ) -> Result<Self, FinalBackupError> {
+        let store = seed.store.as_ref().ok_or(FinalBackupError::NoStore)?;
+        let database = FileAt::open(&applied.database)?;
+
+        let author = author(
+            cluster_id(&seed.dir)?.ok_or(FinalBackupError::NoClusterId)?,
+            store.writer.clone(),
+            Origin::of_database(&database)?,
+        );
+        let created = UnixSeconds::of(author.now).ok_or(FinalBackupError::ClockBeforeEpoch)?;
+        let cluster = Cluster {
+            revision: applied.revision,
+            raft_index: consistent_index(&database)?,
+            has_quorum: true,
+            author,
+            takes_deltas: true,
+            disputed: None,
+        };
+
+        Ok(Self {
+            store,
+            runtime,
+            database,
+            cluster,
+            created,
+        })
+    }
+
+    /// Selects or starts the timeline of the data, as the snapshotter would. Also returns whether the snapshots of that
+    /// timeline have the history of the data.
+    fn own_timeline(&self) -> Result<(Listing, History), FinalBackupError> {
+        let location = &self.store.location;
+        let listing = self.runtime.block_on(location.listing())?;
+        self.runtime
+            .block_on(require_keys(location.store.as_ref(), &listing))?;
+
+        let mut evidence = Evidence::default();
+        let new_timeline = loop {
+            let probe = match locate(&listing, &self.cluster, &evidence) {
+                Ok(Located::Continue(id, history)) => return Ok((listing.on(id), history)),
+                Ok(Located::Adopt(timeline, history)) => {
+                    return Ok((listing.on(timeline.id), history));
+                }
+                Ok(Located::Start(timeline)) => break timeline,
+                Err(probe) => probe,
+            };
+
+            let history =
+                match stored_fingerprint(self.store, self.runtime, &probe.object, probe.at)? {
+                    Some(stored) => stored.compare(of_database(&self.database, stored.revision)?),
+                    None => History::Unknown,
+                };
+            evidence.0.insert(probe, history);
+        };
+
+        if let Some(parent) = new_timeline.parent()
+            && is_still_on_parent(&new_timeline, self.cluster.revision)
+        {
+            return Ok((listing.on(parent), History::Unknown));
+        }
+
+        self.runtime
+            .block_on(write_record(location, &new_timeline))?;
+        let id = new_timeline.id;
+        Ok((
+            listing.with_timelines([new_timeline]).on(id),
+            History::Unknown,
+        ))
+    }
+
+    /// Uploads the revisions after `last_stored`. Returns `false` if there are none, or if a delta cannot hold them.
+    fn try_store_delta(
+        &self,
+        timeline: &Timeline,
+        last_stored: Revision,
+    ) -> Result<bool, FinalBackupError> {
+        let first = last_stored.next();
+        let Some(name) = Name::delta(first, self.cluster.revision, self.created, Codec::Plain)
+        else {
+            return Ok(false);
+        };
+        let Some(delta) = final_delta::encode(&self.database, last_stored, self.cluster.author.now)
+        else {
+            return Ok(false);
+        };
+
+        let location = &self.store.location;
         let name = upload_name(location.store.as_ref(), name);
         // An encrypted name does not show the compression, and a reader without druid expects gzip.
         let packing = if name.is_encrypted() {
@@ -70,75 +221,92 @@ pub(crate) fn store(seed: &Seed, runtime: &Handle, applied: &Applied) -> Fallibl
         };
         let mut packer = Packer::new(packing, 0, Vec::new())?;
         packer.write_all(&delta)?;
-        let (key, delta) = (key(name).to_string(), packer.finish()?);
-        runtime.block_on(put_bytes(location.store.as_ref(), &key, delta.into()))?;
+        let body = packer.finish()?;
+
+        let key = Key::new(&location.prefix, name)
+            .in_layout(timeline.layout())
+            .to_string();
+        self.runtime
+            .block_on(put_bytes(location.store.as_ref(), &key, body.into()))?;
         tracing::info!(key, "stored the latest writes before the restore");
-        stored = Some(revision);
+        Ok(true)
     }
-    if stored >= Some(revision) {
-        let listing = runtime.block_on(location.listing())?.on(timeline.id);
-        let auth = AuthState::of_database(&database)?;
-        match store.replay(runtime, &listing, Target::Revision(revision)) {
+
+    /// Restores the revision of the data from a timeline that ends at that revision or later.
+    fn test_restore(
+        &self,
+        timeline: &Timeline,
+        last_stored: Revision,
+    ) -> Result<Coverage, FinalBackupError> {
+        let revision = self.cluster.revision;
+        let listing = self
+            .runtime
+            .block_on(self.store.location.listing())?
+            .on(timeline.id);
+        let current_auth = AuthState::of_database(&self.database)?;
+        let restored = self
+            .store
+            .replay(self.runtime, &listing, Target::Revision(revision));
+
+        // The data is outdated, so it must not become the latest full snapshot of the timeline.
+        if last_stored > revision {
+            return match restored {
+                Ok(replayed) => Ok(Coverage::Restorable(replayed.point)),
+                Err(NoSnapshot::Damaged(_)) => Ok(Coverage::Superseded),
+                Err(error) => Err(error.into()),
+            };
+        }
+
+        match restored {
+            // A delta snapshot contains no users or roles.
             Ok(replayed)
-                if stored == Some(revision)
-                    && replayed.auth.is_none_or(|it| it.differs_from(auth)) =>
+                if replayed
+                    .auth
+                    .is_none_or(|auth| auth.differs_from(current_auth)) =>
             {
                 tracing::info!("users or roles have changed; storing a full snapshot");
+                Ok(Coverage::NeedsFullSnapshot)
             }
-            Ok(replayed) => return Ok(Some(replayed.point)),
-            Err(NoSnapshot::Damaged(_)) if stored > Some(revision) => return Ok(None),
-            Err(error) if stored > Some(revision) => return Err(error.into()),
+            Ok(replayed) => Ok(Coverage::Restorable(replayed.point)),
             Err(error) => {
                 tracing::warn!(%error, "test restore of the current state failed; storing a full snapshot");
+                Ok(Coverage::NeedsFullSnapshot)
             }
         }
     }
-    let meter = Meter::new(Channel::Log);
-    verify_database(&database, revision, &meter)?;
-    let created = time_of_next_full(listing.tail().0.map(|it| &it.key.name), revision, created);
-    let name = Name::full(revision, created, Codec::Gzip, false);
-    upload::store(runtime, location, timeline, name, &database, &meter)?;
-    Ok(Some(Point {
-        timeline: timeline.id,
-        revision,
-        before: None,
-        after: None,
-    }))
+
+    fn store_full_snapshot(&self, listing: &Listing) -> Result<Point, FinalBackupError> {
+        let revision = self.cluster.revision;
+        let meter = Meter::new(Channel::Log);
+        verify_database(&self.database, revision, &meter)
+            .map_err(FinalBackupError::Verification)?;
+
+        let timeline = listing.timeline();
+        let latest_full = listing.tail().0.map(|full| &full.key.name);
+        let created = time_of_next_full(latest_full, revision, self.created);
+        let name = Name::full(revision, created, Codec::Gzip, false);
+        upload::store(
+            self.runtime,
+            &self.store.location,
+            timeline,
+            name,
+            &self.database,
+            &meter,
+        )?;
+
+        Ok(Point {
+            timeline: timeline.id,
+            revision,
+            before: None,
+            after: None,
+        })
+    }
 }
 
-/// Selects or starts the timeline of the data, as the snapshotter would.
-fn own_timeline(
-    store: &Verifier,
-    runtime: &Handle,
-    cluster: &Cluster,
-    database: &FileAt,
-) -> Fallible<(Listing, History)> {
-    let listing = runtime.block_on(store.location.listing())?;
-    runtime.block_on(require_keys(store.location.store.as_ref(), &listing))?;
-    let mut evidence = Evidence::default();
-    let timeline = loop {
-        let probe = match locate(&listing, cluster, &evidence) {
-            Ok(Located::Continue(id, history)) => return Ok((listing.on(id), history)),
-            Ok(Located::Adopt(timeline, history)) => return Ok((listing.on(timeline.id), history)),
-            Ok(Located::Start(timeline)) => break timeline,
-            Err(probe) => probe,
-        };
-        let history = match stored_fingerprint(store, runtime, &probe.object, probe.at)? {
-            Some(stored) => stored.compare(of_database(database, stored.revision)?),
-            None => History::Unknown,
-        };
-        evidence.0.insert(probe, history);
-    };
-    // This cluster will not write again, so it needs a new timeline only if it has already left its parent.
-    let only_lags = timeline.reason() == Some(Reason::Diverged)
-        && timeline.fork_revision() == Some(cluster.revision);
-    if let Some(parent) = timeline
-        .parent()
-        .filter(|_| only_lags || timeline.reason() == Some(Reason::Resumed))
-    {
-        return Ok((listing.on(parent), History::Unknown));
-    }
-    runtime.block_on(write_record(&store.location, &timeline))?;
-    let id = timeline.id;
-    Ok((listing.with_timelines([timeline]).on(id), History::Unknown))
+/// A running cluster would need `new_timeline` for its next write. This cluster will not write again, so it needs the
+/// timeline only if its data, which ends at `revision`, has already left the parent.
+fn is_still_on_parent(new_timeline: &Timeline, revision: Revision) -> bool {
+    let only_lags = new_timeline.reason() == Some(Reason::Diverged)
+        && new_timeline.fork_revision() == Some(revision);
+    only_lags || new_timeline.reason() == Some(Reason::Resumed)
 }

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::Seed;
+use crate::data::DataError;
 
 /// A store that does not respond must not delay the data report beyond the operator's default timeout.
 const REPORT_TIMEOUT: Duration = Duration::from_mins(2);
@@ -32,10 +33,10 @@ impl Comparison {
         let (sender, result) = watch::channel(None);
         let seed = Arc::clone(seed);
         tokio::spawn(async move {
-            let compared = seed.blocking(Seed::compare).await;
-            sender.send_replace(Some(
-                compared.unwrap_or_else(|why| Lineage::Unknown { why }),
-            ));
+            let compared = seed.blocking(Seed::compare_with_store).await;
+            sender.send_replace(Some(compared.unwrap_or_else(|error| Lineage::Unknown {
+                why: error.to_string(),
+            })));
         });
 
         Self {
@@ -73,12 +74,16 @@ impl Seed {
         };
         let lineage = comparison.lineage().await;
 
-        let (task, is_current) = (task.to_owned(), lineage == Lineage::Current);
-        let recorded =
-            self.blocking(move |seed, _| Ok(seed.dir.remember_held_while(&task, is_current)?));
+        let task = task.to_owned();
+        let is_current = lineage == Lineage::Current;
+        let recorded = self.blocking(move |seed, _| {
+            seed.dir
+                .remember_held_while(&task, is_current)
+                .map_err(DataError::from)
+        });
         if let Err(error) = recorded.await {
             tracing::warn!(
-                error,
+                error = error.to_string(),
                 "recording the comparison with the backup store failed"
             );
         }
@@ -86,7 +91,7 @@ impl Seed {
     }
 
     /// Returns the latest hold at which the data had every backed-up write.
-    pub(crate) async fn task_hold(self: &Arc<Self>) -> Result<Option<TaskHold>, String> {
+    pub(crate) async fn task_hold(self: &Arc<Self>) -> Result<Option<TaskHold>, DataError> {
         let comparison = self.comparison.lock().await.clone();
         if comparison.is_some_and(|comparison| comparison.is_current()) {
             return Ok(Some(TaskHold::Current));
@@ -96,15 +101,24 @@ impl Seed {
 
     /// Ends the hold, if there is one, before the member starts. A failure does not prevent this start.
     pub(crate) async fn end_hold(self: &Arc<Self>, action: Action) {
-        let was_current = self.task_hold().await == Ok(Some(TaskHold::Current));
+        let was_current = matches!(self.task_hold().await, Ok(Some(TaskHold::Current)));
         *self.comparison.lock().await = None;
+
+        // The comparison describes the data that was on hold, so it is void for any other data.
         if !was_current || action != Action::Keep {
             return;
         }
 
-        let recorded = self.blocking(|seed, _| Ok(seed.dir.remember_release(clock::now())?));
+        let recorded = self.blocking(|seed, _| {
+            seed.dir
+                .remember_release(clock::now())
+                .map_err(DataError::from)
+        });
         if let Err(error) = recorded.await {
-            tracing::warn!(error, "recording the end of the hold failed");
+            tracing::warn!(
+                error = error.to_string(),
+                "recording the end of the hold failed"
+            );
         }
     }
 }

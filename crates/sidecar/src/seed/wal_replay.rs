@@ -5,29 +5,40 @@
 //! start once, as a single member on private loopback ports, and then stops it. No client, peer or readiness probe
 //! reaches that etcd.
 //!
+//! **Invariant:** an [`AppliedDatabase`] has every write of the member. Either the WAL has no entry left to apply, or the
+//! database has reached the revision of a linearizable read from the isolated etcd, which follows all entries.
+//!
+//! A replay spans two initializations:
+//! 1. [`WalReplay::advance`] prepares the replay, and the first initialization succeeds.
+//! 2. etcd starts with the configuration from [`WalReplay::isolate`].
+//! 3. [`WalReplay::finished`] returns after the read, and the sidecar stops etcd.
+//! 4. The container restarts, and [`WalReplay::advance`] returns the database to the second initialization.
+//!
 //! Only a restore task with several members replays on a copy of the data, because those members must be able to
 //! restart unchanged.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fs, io};
 
 use druid_etcd::Endpoint;
-use druid_etcd::data_dir::DataDir;
 use druid_etcd::data_dir::inspect::Inspection;
+use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::initialize::{Data, Probe};
 use druid_sidecar_core::yaml;
 use druid_upgrade::etcd::size::read_allowance;
-use serde_json::Value;
+use serde_json::{Map, Value};
+use thiserror::Error;
 use tokio::sync::watch;
+use tokio::task::JoinError;
 use tokio::time::{Instant, sleep};
 
-use super::Fallible;
-use crate::clients::Clients;
-use crate::restorer::create_dir;
+use crate::clients::{Clients, ClientsError};
+use crate::private_dir::{CreateDirError, create_private_dir};
 
 /// The directory of the copy, next to the data directory.
 const COPY: &str = "wal-replay";
@@ -35,6 +46,44 @@ const COPY: &str = "wal-replay";
 const REPLAY_TIMEOUT: Duration = Duration::from_mins(4);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Error)]
+pub(crate) enum WalReplayError {
+    #[error("cannot copy {}: {source}", path.display())]
+    Copy { path: PathBuf, source: io::Error },
+    #[error("etcd did not stop cleanly after it had applied the WAL")]
+    UncleanStop,
+    #[error(transparent)]
+    SingleMember(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Read(#[from] Arc<IsolatedReadError>),
+    #[error(transparent)]
+    CreateDir(#[from] CreateDirError),
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
+}
+
+/// Why the isolated etcd has served no read.
+#[derive(Debug, Error)]
+pub(crate) enum IsolatedReadError {
+    #[error(transparent)]
+    Client(#[from] ClientsError),
+    #[error("etcd did not apply the WAL ({0}); check its log")]
+    TimedOut(#[source] druid_etcd::Error),
+}
+
+/// Why etcd's configuration cannot be changed for a replay.
+#[derive(Debug, Error)]
+pub(crate) enum IsolationError {
+    #[error("{0}")]
+    Yaml(String),
+    #[error("the configuration is not a mapping")]
+    NotAMapping,
+}
 
 /// The data on which etcd runs. It commits its WAL only as the sole member, and removing the others is irreversible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,86 +98,94 @@ pub(crate) enum ReplayOn {
 
 #[derive(Debug)]
 pub(crate) struct WalReplay {
-    copy: PathBuf,
-    run: watch::Sender<Option<Run>>,
+    copy_path: PathBuf,
+    run: watch::Sender<Option<IsolatedRun>>,
     /// Whether the last initialization has prepared a replay instead of a normal start.
     is_isolated: AtomicBool,
 }
 
+/// A run of the isolated etcd that is prepared, in progress or finished.
 #[derive(Clone, Debug)]
-struct Run {
+struct IsolatedRun {
     dir: DataDir,
     /// The original data, if `dir` is a copy.
     copy_of: Option<Inspection>,
     port: u16,
     /// The revision that etcd has served, once it is being stopped.
-    served: Option<Result<i64, String>>,
+    served: Option<Result<i64, Arc<IsolatedReadError>>>,
 }
 
 /// A database that has all writes of the member.
-pub(crate) struct Applied {
-    pub(crate) database: PathBuf,
-    pub(crate) revision: Revision,
+pub(crate) struct AppliedDatabase {
+    pub(super) database: PathBuf,
+    pub(super) revision: Revision,
 }
 
 impl WalReplay {
+    /// Deletes any copy that an earlier process has left, because its state is unknown.
     pub(crate) fn new(dir: &DataDir) -> Self {
-        let this = Self {
-            copy: dir.same_volume().join(COPY),
+        let replay = Self {
+            copy_path: dir.same_volume().join(COPY),
             run: watch::Sender::new(None),
             is_isolated: AtomicBool::new(false),
         };
-        this.discard();
-        this
+        replay.discard();
+        replay
     }
 
-    /// Returns `None` if etcd must run first. Blocks.
-    pub(crate) fn applied(&self, dir: &DataDir, on: ReplayOn) -> Fallible<Option<Applied>> {
-        let found = dir.inspect(&[Probe::Log])?;
-        // etcd may still have to replace the database with a snapshot from the leader.
-        let has_received = files(dir, "snap")?
-            .iter()
-            .any(|it| it.to_string_lossy().ends_with(".snap.db"));
-        if !has_received && found.log.as_ref().is_some_and(|it| it.pending.entries == 0) {
-            return Applied::of(dir, 0).map(Some);
+    /// Returns the applied database, or else prepares the next start of etcd as a replay and returns `None`. Blocks.
+    pub(super) fn advance(
+        &self,
+        dir: &DataDir,
+        on: ReplayOn,
+    ) -> Result<Option<AppliedDatabase>, WalReplayError> {
+        let inspection = dir.inspect(&[Probe::Log])?;
+        let is_wal_applied = inspection.log.is_some_and(|wal| wal.pending.entries == 0);
+        if !has_snapshot_from_leader(dir)? && is_wal_applied {
+            return AppliedDatabase::require_revision(dir, 0).map(Some);
         }
-        let copy_of = (on == ReplayOn::Copy).then_some(found);
-        let run = self.run.borrow().clone().filter(|it| it.copy_of == copy_of);
-        match run.map(|it| (it.dir, it.served)) {
-            Some((dir, Some(served))) => return Applied::of(&dir, served?).map(Some),
-            Some((_, None)) => {}
-            None => self.start(dir, on, copy_of)?,
+
+        // The member may have run since a copy was made, so a copy counts only while the original is unchanged.
+        let copy_of = (on == ReplayOn::Copy).then_some(inspection);
+        match self.current_run() {
+            Some(run) if run.copy_of == copy_of => {
+                if let Some(served) = run.served {
+                    return AppliedDatabase::require_revision(&run.dir, served?).map(Some);
+                }
+            }
+            Some(_) | None => self.prepare_run(dir, on, copy_of)?,
         }
+
         self.is_isolated.store(true, Ordering::SeqCst);
         Ok(None)
     }
 
-    fn copy(&self, dir: &DataDir) -> Fallible<DataDir> {
-        for part in ["snap", "wal"] {
-            let into = self.copy.join("member").join(part);
-            create_dir(&into)?;
-            for file in files(dir, part)? {
-                let copied = fs::copy(&file, into.join(file.file_name().unwrap_or_default()));
-                copied.map_err(|error| format!("cannot copy {}: {error}", file.display()))?;
-            }
-        }
-        Ok(DataDir::new(&self.copy)?)
+    fn current_run(&self) -> Option<IsolatedRun> {
+        self.run.borrow().clone()
     }
 
-    fn start(&self, dir: &DataDir, on: ReplayOn, copy_of: Option<Inspection>) -> Fallible<()> {
+    fn prepare_run(
+        &self,
+        dir: &DataDir,
+        on: ReplayOn,
+        copy_of: Option<Inspection>,
+    ) -> Result<(), WalReplayError> {
         self.discard();
+
         let dir = match on {
-            ReplayOn::Copy => self.copy(dir)?,
+            ReplayOn::Copy => self.copy_data(dir)?,
             ReplayOn::SingleMember | ReplayOn::Survivor => dir.clone(),
         };
         if on != ReplayOn::SingleMember {
-            dir.make_single_member()?;
+            dir.make_single_member()
+                .map_err(|error| WalReplayError::SingleMember(error.into()))?;
         }
+
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?
             .local_addr()?
             .port();
         tracing::info!(port, ?on, "starting an isolated etcd to apply the WAL");
-        self.run.send_replace(Some(Run {
+        self.run.send_replace(Some(IsolatedRun {
             dir,
             copy_of,
             port,
@@ -137,40 +194,51 @@ impl WalReplay {
         Ok(())
     }
 
-    /// Waits until an isolated etcd must be stopped: it has timed out, or has served a linearizable read, which follows
-    /// all entries of the WAL.
+    fn copy_data(&self, dir: &DataDir) -> Result<DataDir, WalReplayError> {
+        for subdirectory in ["snap", "wal"] {
+            let destination = self.copy_path.join("member").join(subdirectory);
+            create_private_dir(&destination)?;
+
+            for path in etcd_files(dir, subdirectory)? {
+                let copy = destination.join(path.file_name().unwrap_or_default());
+                fs::copy(&path, copy).map_err(|source| WalReplayError::Copy { path, source })?;
+            }
+        }
+        Ok(DataDir::new(&self.copy_path)?)
+    }
+
+    /// Waits until an isolated etcd must be stopped: it has timed out, or has served a linearizable read.
     pub(crate) async fn finished(&self, clients: &Clients) {
         let mut runs = self.run.subscribe();
         loop {
-            let run = runs
-                .borrow_and_update()
-                .clone()
-                .filter(|it| it.served.is_none());
+            let current = runs.borrow_and_update().clone();
             let read = async {
-                let run = run?;
-                let size = fs::metadata(run.dir.database()).map_or(0, |it| it.len());
-                let served = Some(
-                    await_read(clients, run.port, REPLAY_TIMEOUT + read_allowance(size)).await,
-                );
-                Some(Run { served, ..run })
+                let mut run = current.filter(|run| run.served.is_none())?;
+                run.served = Some(run.await_read(clients).await.map_err(Arc::new));
+                Some(run)
             };
-            let run = tokio::select! {
+
+            // An initialization may discard or replace the run during the read, which is then abandoned.
+            let finished = tokio::select! {
                 Some(run) = read => run,
                 _ = runs.changed() => continue,
             };
-            self.run.send_replace(Some(run));
+            self.run.send_replace(Some(finished));
+
+            // A later initialization may have started etcd normally. That etcd must not be stopped.
             if self.is_isolated.load(Ordering::SeqCst) {
                 return;
             }
         }
     }
 
+    /// Forgets the run, and deletes the copy. The member's own data directory is not touched.
     pub(crate) fn discard(&self) {
         self.run.send_replace(None);
-        if self.copy.exists()
-            && let Err(error) = fs::remove_dir_all(&self.copy)
+        if self.copy_path.exists()
+            && let Err(error) = fs::remove_dir_all(&self.copy_path)
         {
-            tracing::warn!(%error, path = %self.copy.display(), "deleting the copy of the data failed");
+            tracing::warn!(%error, path = %self.copy_path.display(), "deleting the copy of the data failed");
         }
     }
 
@@ -180,46 +248,67 @@ impl WalReplay {
     }
 
     /// Isolates etcd in its configuration, if the last initialization has prepared a replay.
-    pub(crate) fn isolate(&self, config: String, local: &Endpoint) -> Result<String, String> {
-        let run = self.run.borrow().clone();
-        let Some(Run { port, copy_of, .. }) =
-            run.filter(|_| self.is_isolated.load(Ordering::SeqCst))
-        else {
-            // This etcd will accept writes that an earlier replay has not applied.
-            self.run
-                .send_if_modified(|run| run.take_if(|it| it.copy_of.is_none()).is_some());
-            return Ok(config);
+    pub(crate) fn isolate(
+        &self,
+        config: String,
+        local: &Endpoint,
+    ) -> Result<String, IsolationError> {
+        let run = match self.current_run() {
+            Some(run) if self.is_isolated.load(Ordering::SeqCst) => run,
+            Some(_) | None => {
+                self.forget_run_in_place();
+                return Ok(config);
+            }
         };
-        let Value::Object(mut keys) = druid_common::text::yaml(&config)? else {
-            return Err("the configuration is not a mapping".to_owned());
+
+        let parsed = druid_common::text::yaml(&config).map_err(IsolationError::Yaml)?;
+        let Value::Object(mut keys) = parsed else {
+            return Err(IsolationError::NotAMapping);
         };
-        let scheme = local
-            .as_str()
-            .split_once("://")
-            .map_or("http", |(scheme, _)| scheme);
-        if copy_of.is_some() {
-            keys.insert("data-dir".to_owned(), self.copy.to_string_lossy().into());
+
+        if run.copy_of.is_some() {
+            keys.insert(
+                "data-dir".to_owned(),
+                self.copy_path.to_string_lossy().into(),
+            );
         }
-        keys.insert(
-            "listen-client-urls".to_owned(),
-            format!("{scheme}://127.0.0.1:{port}").into(),
-        );
-        let peers = keys
-            .get("listen-peer-urls")
-            .and_then(|it| it.as_str()?.split_once("://"));
-        let peers = format!(
-            "{}://127.0.0.1:0",
-            peers.map_or("http", |(scheme, _)| scheme)
-        );
-        keys.insert("listen-peer-urls".to_owned(), peers.into());
-        keys.remove("listen-client-http-urls");
-        keys.remove("listen-metrics-urls");
+        listen_on_loopback(&mut keys, local, run.port);
         Ok(yaml::write(&keys))
+    }
+
+    /// An etcd that starts normally will accept writes that an earlier replay has not applied. For a copy,
+    /// [`Self::advance`] detects those writes itself.
+    fn forget_run_in_place(&self) {
+        self.run
+            .send_if_modified(|current| current.take_if(|run| run.copy_of.is_none()).is_some());
     }
 }
 
-impl Applied {
-    fn of(dir: &DataDir, served: i64) -> Fallible<Self> {
+impl IsolatedRun {
+    /// Returns the revision of the first successful linearizable read.
+    async fn await_read(&self, clients: &Clients) -> Result<i64, IsolatedReadError> {
+        let database_bytes = fs::metadata(self.dir.database()).map_or(0, |file| file.len());
+        let timeout = REPLAY_TIMEOUT + read_allowance(database_bytes);
+
+        // The server certificate is valid for the host of the local endpoint.
+        let local = clients.local_endpoint().as_str();
+        let host = local.rsplit_once(':').map_or(local, |(host, _)| host);
+        let client = clients.at(&format!("{host}:{}", self.port))?;
+
+        let started_at = Instant::now();
+        loop {
+            match client.revision(READ_TIMEOUT).await {
+                Ok(revision) => return Ok(revision),
+                Err(_) if started_at.elapsed() < timeout => sleep(POLL_INTERVAL).await,
+                Err(error) => return Err(IsolatedReadError::TimedOut(error)),
+            }
+        }
+    }
+}
+
+impl AppliedDatabase {
+    /// etcd serves a write before it commits the database, so the file of a killed etcd may end before `served`.
+    fn require_revision(dir: &DataDir, served: i64) -> Result<Self, WalReplayError> {
         if let Data::Readable {
             database: revision, ..
         } = dir.inspect(&[])?.data
@@ -230,38 +319,49 @@ impl Applied {
                 revision,
             });
         }
-        Err("etcd did not stop cleanly after it had applied the WAL".into())
+        Err(WalReplayError::UncleanStop)
     }
+}
+
+/// etcd may still have to replace the database with such a snapshot, even if the WAL has no entry to apply.
+fn has_snapshot_from_leader(dir: &DataDir) -> io::Result<bool> {
+    let files = etcd_files(dir, "snap")?;
+    Ok(files
+        .iter()
+        .any(|path| path.to_string_lossy().ends_with(".snap.db")))
+}
+
+/// Replaces all listeners. The schemes are kept, so that they still match the TLS settings.
+fn listen_on_loopback(keys: &mut Map<String, Value>, local: &Endpoint, client_port: u16) {
+    let client_url = format!("{}://127.0.0.1:{client_port}", scheme(local.as_str()));
+    keys.insert("listen-client-urls".to_owned(), client_url.into());
+
+    let configured = keys.get("listen-peer-urls").and_then(Value::as_str);
+    let peer_url = format!("{}://127.0.0.1:0", scheme(configured.unwrap_or_default()));
+    keys.insert("listen-peer-urls".to_owned(), peer_url.into());
+
+    keys.remove("listen-client-http-urls");
+    keys.remove("listen-metrics-urls");
+}
+
+fn scheme(url: &str) -> &str {
+    url.split_once("://").map_or("http", |(scheme, _)| scheme)
 }
 
 /// Lists `member/snap` or `member/wal`, without etcd's temporary files.
-pub(crate) fn files(dir: &DataDir, part: &str) -> io::Result<Vec<PathBuf>> {
-    let entries = match fs::read_dir(dir.file("member").join(part)) {
+pub(super) fn etcd_files(dir: &DataDir, subdirectory: &str) -> io::Result<Vec<PathBuf>> {
+    let entries = match fs::read_dir(dir.file("member").join(subdirectory)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
-    let mut files = entries
-        .map(|it| Ok(it?.path()))
-        .collect::<io::Result<Vec<_>>>()?;
-    files.retain(|it| it.is_file() && it.extension().is_none_or(|it| it != "tmp"));
-    Ok(files)
-}
 
-async fn await_read(clients: &Clients, port: u16, timeout: Duration) -> Result<i64, String> {
-    // The server certificate is valid for the host of the local endpoint.
-    let local = clients.local_endpoint().as_str();
-    let host = local.rsplit_once(':').map_or(local, |(host, _)| host);
-    let client = clients
-        .at(&format!("{host}:{port}"))
-        .map_err(|it| it.to_string())?;
-    let began = Instant::now();
-    loop {
-        match client.revision(READ_TIMEOUT).await {
-            Err(_) if began.elapsed() < timeout => sleep(POLL_INTERVAL).await,
-            read => {
-                return read
-                    .map_err(|it| format!("etcd did not apply the WAL ({it}); check its log"));
-            }
+    let mut files = Vec::new();
+    for entry in entries {
+        let path = entry?.path();
+        let is_temporary = path.extension().is_some_and(|extension| extension == "tmp");
+        if path.is_file() && !is_temporary {
+            files.push(path);
         }
     }
+    Ok(files)
 }

@@ -11,6 +11,7 @@ use druid_sidecar_core::initialize::Mode;
 use druid_sidecar_core::marker;
 use druid_upgrade::etcd::version::Minor;
 use http::StatusCode;
+use thiserror::Error;
 
 use super::Args;
 
@@ -21,6 +22,20 @@ const CONFIG_TIMEOUT: Duration = Duration::from_secs(90);
 const GATE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between identical log messages.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Error)]
+enum RequestError {
+    #[error(transparent)]
+    Http(#[from] HttpError),
+    #[error("{url}: {status}: {body}")]
+    Rejected {
+        url: String,
+        status: StatusCode,
+        body: String,
+    },
+    #[error(transparent)]
+    UnknownStatus(#[from] handshake::UnknownStatus),
+}
 
 #[derive(Debug)]
 pub(crate) struct Sidecar {
@@ -37,7 +52,7 @@ struct ThrottledLog {
 
 impl ThrottledLog {
     /// Records a failure and returns the retry delay.
-    fn on(&mut self, what: &'static str, why: String) -> Duration {
+    fn record(&mut self, what: &'static str, why: String) -> Duration {
         let is_repeat = self
             .last
             .as_ref()
@@ -83,7 +98,7 @@ impl Sidecar {
                 Ok(answer) => answer.text(),
                 Err(error) => error.to_string(),
             };
-            problems.on("the member stays out of the client Service", why);
+            problems.record("the member stays out of the client Service", why);
             tokio::time::sleep(GATE_POLL_INTERVAL).await;
         }
     }
@@ -99,8 +114,8 @@ impl Sidecar {
         loop {
             let next = match self.status().await {
                 Ok(status) => handshake.on(status),
-                Err(why) => {
-                    let pause = problems.on("sidecar does not respond", why);
+                Err(error) => {
+                    let pause = problems.record("sidecar does not respond", error.to_string());
                     tokio::time::sleep(pause).await;
                     continue;
                 }
@@ -114,58 +129,58 @@ impl Sidecar {
                 }
                 Next::Begin => match self.begin(mode, version).await {
                     Ok(()) => handshake.begun(),
-                    Err(why) => problems.on("initialization request failed", why),
+                    Err(error) => {
+                        problems.record("initialization request failed", error.to_string())
+                    }
                 },
             };
             tokio::time::sleep(pause).await;
         }
     }
 
-    async fn status(&self) -> Result<Status, String> {
-        let answer = self.ok("/initialization/status", REQUEST_TIMEOUT).await?;
-        answer
-            .text()
-            .parse()
-            .map_err(|error: handshake::UnknownStatus| error.to_string())
+    async fn status(&self) -> Result<Status, RequestError> {
+        let answer = self.get("/initialization/status", REQUEST_TIMEOUT).await?;
+        Ok(answer.text().parse()?)
     }
 
-    async fn begin(&self, mode: Mode, version: Option<Minor>) -> Result<(), String> {
+    async fn begin(&self, mode: Mode, version: Option<Minor>) -> Result<(), RequestError> {
         let mode = marker::word(mode);
         let path = match version {
             Some(version) => format!("/initialization/start?mode={mode}&version={version}"),
             None => format!("/initialization/start?mode={mode}"),
         };
-        self.ok(&path, REQUEST_TIMEOUT).await.map(|_| ())
+        self.get(&path, REQUEST_TIMEOUT).await.map(|_| ())
     }
 
     async fn config(&self) -> Bytes {
         let mut problems = ThrottledLog::default();
         loop {
-            match self.ok("/config", CONFIG_TIMEOUT).await {
+            match self.get("/config", CONFIG_TIMEOUT).await {
                 Ok(answer) => {
                     problems.reset();
                     tracing::info!("initialization complete; configuration received");
                     return answer.body;
                 }
-                Err(why) => {
-                    let pause = problems.on("fetching the etcd configuration failed", why);
+                Err(error) => {
+                    let pause = problems
+                        .record("fetching the etcd configuration failed", error.to_string());
                     tokio::time::sleep(pause).await;
                 }
             }
         }
     }
 
-    async fn ok(&self, path: &str, deadline: Duration) -> Result<HttpResponse, String> {
+    async fn get(&self, path: &str, deadline: Duration) -> Result<HttpResponse, RequestError> {
         let url = format!("{}{path}", self.url);
-        let answer = self
-            .http_client
-            .get(&url, deadline)
-            .await
-            .map_err(|error| error.to_string())?;
+        let answer = self.http_client.get(&url, deadline).await?;
         if answer.status == StatusCode::OK {
             Ok(answer)
         } else {
-            Err(format!("{url}: {}: {}", answer.status, answer.text()))
+            Err(RequestError::Rejected {
+                url,
+                status: answer.status,
+                body: answer.text(),
+            })
         }
     }
 }

@@ -1,0 +1,180 @@
+//! Executes the action of a start decision. No action deletes the existing data.
+//!
+//! | Action | The existing data |
+//! |---|---|
+//! | Keep it | stays in place, without false removal marks |
+//! | Continue as a single member | stays in place, without the other members |
+//! | Rebuild, restore or clone | is moved aside once its replacement is complete |
+//! | Bootstrap, start empty or join | is moved aside, and etcd starts without data |
+
+use std::time::Instant;
+
+use druid_backup_core::point::Point;
+use druid_backup_core::timeline::{Reason, TimelineId};
+use druid_common::clock;
+use druid_sidecar_core::backup_report::RestoreReport;
+use druid_sidecar_core::initialize::{Action, Data, OnDemand, Probe};
+use druid_sidecar_core::metrics::{Restore, Work};
+
+use super::{InitError, Initializer, RestoreFailure};
+use crate::blocking::blocking;
+use crate::bootstrap::BootstrapError;
+use crate::mounted_config::MemberConfig;
+use crate::restorer::{RestoreRequest, RestoredMember};
+
+/// The message in the member Lease after a rebuild.
+const REBUILT_MESSAGE: &str = "the WAL was corrupt and was rebuilt from its readable part; the latest writes may be \
+    lost; the corrupt data is kept next to the data directory";
+
+impl Initializer {
+    pub(crate) async fn execute_action(
+        &self,
+        action: Action,
+        config: &MemberConfig,
+    ) -> Result<(), InitError> {
+        self.members.expect_list(action.joins());
+
+        match action {
+            Action::Keep => self.clear_removal_marks().await,
+            Action::Alone => self.continue_as_single_member(config).await?,
+            Action::Rebuild => self.rebuild_wal().await?,
+            Action::Begin | Action::StartEmpty | Action::Follow => self.move_data_aside().await?,
+            Action::Restore => {
+                self.restore(config, RestoreRequest::latest()).await?;
+            }
+            Action::Clone => self.clone_source(config).await?,
+            Action::Join => Box::pin(self.join(config)).await?,
+            Action::Rejoin => {
+                let rejoin = Box::pin(self.rejoin(config));
+                self.timed(Work::Restoration(Restore::SingleMember), rejoin)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A failure does not keep etcd from starting: 3.5 ignores the marks, and the preflight for 3.6 finds them.
+    async fn clear_removal_marks(&self) {
+        match self.data.clear_removal_marks().await {
+            Ok(members) => {
+                for member in members {
+                    tracing::warn!(%member, "cleared the removal mark of a live member");
+                }
+            }
+            Err(error) => tracing::warn!(
+                error = error.to_string(),
+                "clearing false removal marks failed"
+            ),
+        }
+    }
+
+    async fn continue_as_single_member(&self, config: &MemberConfig) -> Result<(), InitError> {
+        let removed = self.data.make_single_member().await?;
+        tracing::warn!(?removed, "converted to a single-member cluster");
+
+        self.publish_unbumped_recovery(config).await;
+        Ok(())
+    }
+
+    async fn rebuild_wal(&self) -> Result<(), InitError> {
+        let old_data = self.data.rebuild().await.map_err(InitError::Rebuild)?;
+        tracing::warn!(at = ?old_data, "WAL rebuilt; the old data was moved aside");
+
+        self.report_start(REBUILT_MESSAGE).await;
+        Ok(())
+    }
+
+    pub(super) async fn move_data_aside(&self) -> Result<(), InitError> {
+        if let Some(old_data) = self.data.move_aside().await.map_err(InitError::MoveAside)? {
+            tracing::warn!(at = %old_data.display(), "the old data was moved aside");
+        }
+        Ok(())
+    }
+
+    /// Replaces the data with a backup from the member's own store.
+    pub(crate) async fn restore(
+        &self,
+        config: &MemberConfig,
+        mut request: RestoreRequest,
+    ) -> Result<RestoreReport, RestoreFailure> {
+        let backups = self.backups.as_ref().ok_or(RestoreFailure::NoStore)?;
+
+        // Clients may have seen revisions of the old data that no backup has. The revision bump must exceed them.
+        if let Ok(Data::Readable { database, .. }) = self.data.inspect(&[]).await {
+            request.seen = request.seen.max(database);
+        }
+
+        let restore = backups.restore(RestoredMember::from(config), request);
+        let report = self
+            .timed(Work::Restoration(Restore::SingleNode), restore)
+            .await
+            .map_err(RestoreFailure::Backups)?;
+
+        self.publish_restore(config, report.clone()).await;
+        Ok(report)
+    }
+
+    /// Creates the data from the backup of another cluster.
+    async fn clone_source(&self, config: &MemberConfig) -> Result<(), BootstrapError> {
+        let bootstrap = self.bootstrap.clone().ok_or(BootstrapError::NoSource)?;
+        let member = RestoredMember::from(config);
+        let quota = config.file.quota();
+
+        let restore = blocking(move || bootstrap.run(&member, quota));
+        let report = self
+            .timed(Work::Restoration(Restore::SingleNode), restore)
+            .await?;
+
+        self.publish_restore(config, report).await;
+        Ok(())
+    }
+
+    /// Records the duration and the success of an operation in the metrics.
+    pub(super) async fn timed<T, E>(
+        &self,
+        metric: Work,
+        operation: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let started_at = Instant::now();
+        let result = operation.await;
+        self.metrics
+            .with(|metrics| metrics.took(metric, result.is_ok(), started_at.elapsed()));
+        result
+    }
+
+    /// Reports a recovery that continues at the revision of the data, without a new timeline.
+    async fn publish_unbumped_recovery(&self, config: &MemberConfig) {
+        let Ok(Data::Readable {
+            log: OnDemand::Found(revision),
+            ..
+        }) = self.data.inspect(&[Probe::Log]).await
+        else {
+            return;
+        };
+        let report = RestoreReport {
+            reason: Reason::Recovery,
+            point: Point {
+                timeline: TimelineId::INITIAL,
+                revision,
+                before: None,
+                after: None,
+            },
+            backed_up_at: None,
+            timeline: None,
+            bumped_to: revision,
+            at: clock::now(),
+        };
+        self.publish_restore(config, report).await;
+    }
+
+    /// Leaves the report for the next heartbeat. The API server may depend on this etcd, so the start cannot wait.
+    pub(crate) async fn publish_restore(&self, config: &MemberConfig, report: RestoreReport) {
+        tracing::warn!(member = %config.name, "{report}");
+        if let Err(error) = self.data.record_unpublished_restore(report).await {
+            tracing::warn!(
+                error = error.to_string(),
+                "saving the restore report failed"
+            );
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The failures of an initialization. Their messages are logged, and written to the member Lease.
+
+use druid_etcd as etcd;
+use druid_sidecar_core::initialize::Refusal;
+use thiserror::Error;
+
+use crate::api_server::ApiError;
+use crate::backups::BackupsError;
+use crate::bootstrap::BootstrapError;
+use crate::data::DataError;
+use crate::mounted_config::MountedError;
+use crate::seed::SeedError;
+use crate::seed::final_backup::FinalBackupError;
+use crate::seed::journal::JournalError;
+use crate::seed::wal_replay::WalReplayError;
+
+/// Why etcd must not start.
+#[derive(Debug, Error)]
+pub(crate) enum InitError {
+    #[error(transparent)]
+    Mounted(#[from] MountedError),
+    #[error(transparent)]
+    Data(#[from] DataError),
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error("cannot move the old data aside: {0}")]
+    MoveAside(#[source] DataError),
+    #[error(
+        "cannot report the loss of the data in the member Lease: {0}; the start will be retried"
+    )]
+    LossReport(#[source] ApiError),
+    #[error("cannot rebuild the WAL: {0}; the old data is unchanged")]
+    Rebuild(#[source] DataError),
+    #[error("the restore failed: {0}; the old data is unchanged")]
+    Restore(#[from] RestoreFailure),
+    #[error("cannot bootstrap from the source store: {0}")]
+    Bootstrap(#[from] BootstrapError),
+    #[error("cannot join the cluster: {0}")]
+    Join(#[source] etcd::Error),
+    #[error(
+        "cannot join the cluster ({source}): etcd adds no member while another is down, and there is no response from \
+         {}; start that member, or, if it is lost, run kubectl druid replace for it",
+        down.join(", ")
+    )]
+    JoinBlocked {
+        source: etcd::Error,
+        down: Vec<String>,
+    },
+    #[error("cannot join because the cluster does not respond; the join will be retried")]
+    NoClusterToJoin,
+}
+
+/// The step at which a restore from the member's own backup store failed.
+#[derive(Debug, Error)]
+pub(crate) enum RestoreFailure {
+    #[error("no backup store is configured")]
+    NoStore,
+    #[error(transparent)]
+    TestedRevision(SeedError),
+    #[error(transparent)]
+    WalReplay(WalReplayError),
+    #[error("cannot back up the current data: {0}")]
+    FinalBackup(#[source] FinalBackupError),
+    #[error(transparent)]
+    Backups(BackupsError),
+}

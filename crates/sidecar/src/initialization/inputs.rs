@@ -1,0 +1,139 @@
+//! Gathers the inputs of the start decision.
+//!
+//! Only the Lease and the cheap checks of the volume are always read. The decision requests every other input as a
+//! [`Probe`], so a start depends on the store or on other members only if a rule needs them.
+
+use std::time::{Duration, Instant};
+
+use druid_etcd_format::data_dir::summary::DataSummary;
+use druid_sidecar_core::history::PeerHistory;
+use druid_sidecar_core::initialize::{
+    Cluster, Data, Decision, LeaseInstruction, OnDemand, Origin, Probe, StartInputs, Store, decide,
+};
+use druid_sidecar_core::metrics::Work;
+
+use super::store_probes::StoreCache;
+use super::{InitError, Initializer, StartRequest};
+use crate::data::DataError;
+use crate::leases::MemberLease;
+use crate::mounted_config::MemberConfig;
+
+impl Initializer {
+    /// Calls the start decision, and runs the probes that it requests until it decides.
+    pub(super) async fn observe_and_decide(
+        &self,
+        config: &MemberConfig,
+        request: StartRequest,
+        store_cache: &mut StoreCache,
+    ) -> Result<(StartInputs, Decision), InitError> {
+        let started_at = Instant::now();
+        let lease = self.read_lease(config).await?;
+        let mut last_run = lease.last_run;
+        let mut inputs = self.initial_inputs(config, lease, request).await?;
+
+        let mut requested = Vec::new();
+        let decision = loop {
+            let probe = match decide(&inputs) {
+                Ok(decision) => break decision,
+                Err(probe) => probe,
+            };
+            requested.push(probe);
+
+            match probe {
+                // An inspection replaces the previous result, so it includes the checks that were requested earlier.
+                Probe::Log | Probe::Deep => inputs.data = self.data.inspect(&requested).await?,
+                Probe::Rebuilt => inputs.rebuilt = self.data.revision_after_rebuild().await?,
+                Probe::Store => inputs.store = self.probe_store(config, &inputs, store_cache).await,
+                Probe::History(reached) => {
+                    inputs.backup_history = self
+                        .probe_backup_history(&inputs.store, reached, store_cache)
+                        .await?;
+                }
+                Probe::Peers(revision) => {
+                    inputs.peers = Some(self.probe_peer_data(config, revision).await);
+                }
+                Probe::Cluster => {
+                    Box::pin(self.probe_cluster(config, &mut last_run, &mut inputs)).await?;
+                }
+                Probe::Others => inputs.others = self.probe_peer_history(config).await?,
+            }
+        };
+
+        self.log_and_count(&decision, &inputs, started_at.elapsed());
+        Ok((inputs, decision))
+    }
+
+    /// Reads the member Lease, and adds what the volume records about a move.
+    pub(super) async fn read_lease(&self, config: &MemberConfig) -> Result<MemberLease, DataError> {
+        let mut lease = self.leases.member(&config.name).await;
+        lease.sharing = lease.sharing.with_record(self.data.shared_cluster().await?);
+
+        // An unreadable Lease may hide that this member was replaced, or that its cluster has moved.
+        if self.requires_lease
+            && let LeaseInstruction::Unknown(why) = &lease.instruction
+        {
+            lease.sharing.unknown = Some(why.clone());
+        }
+        Ok(lease)
+    }
+
+    async fn initial_inputs(
+        &self,
+        config: &MemberConfig,
+        lease: MemberLease,
+        request: StartRequest,
+    ) -> Result<StartInputs, DataError> {
+        let volume = self.data.claim().await?;
+        let data = self.data.inspect(&[]).await?;
+
+        let inherited_data = if let Data::Readable { .. } = data {
+            let summary = self.data.inherited_data(lease.identity).await?;
+            summary.map(|summary| DataSummary {
+                binary_version: request.version,
+                ..summary
+            })
+        } else {
+            None
+        };
+
+        Ok(StartInputs {
+            volume,
+            data,
+            rebuilt: OnDemand::NotYet,
+            memory: self.data.order_record().await?,
+            held: self.data.is_held().await?,
+            ran: lease.ran,
+            instruction: lease.instruction,
+            sharing: lease.sharing,
+            store: self.backups.as_ref().map_or(Store::None, |_| Store::NotYet),
+            backup_history: OnDemand::NotYet,
+            cluster: Cluster::NotYet,
+            others: PeerHistory::NotYet,
+            peers: None,
+            is_multi_member: config.file.several(),
+            origin: match config.file.origin() {
+                Origin::New if self.bootstrap.is_some() => Origin::SourceStore,
+                origin @ (Origin::New | Origin::Existing | Origin::SourceStore) => origin,
+            },
+            unknown_member: None,
+            unlisted_peer: None,
+            mode: request.mode,
+            accept_empty_store: self.accept_empty_store,
+            data_policy: lease.data_policy,
+            inherited_data,
+        })
+    }
+
+    fn log_and_count(&self, decision: &Decision, inputs: &StartInputs, took: Duration) {
+        let may_start = match decision {
+            Decision::Wait(_) => return,
+            Decision::Refuse(_) => false,
+            Decision::Do(action) | Decision::Obey(_, action) => {
+                tracing::info!(?action, ?took, cluster = ?inputs.cluster, "start action chosen");
+                true
+            }
+        };
+        self.metrics
+            .with(|metrics| metrics.took(Work::Validation, may_start, took));
+    }
+}

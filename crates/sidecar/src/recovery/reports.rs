@@ -1,0 +1,123 @@
+//! Reports the progress of an order to the operator, through the member Lease.
+
+use druid_sidecar_core::initialize::{Data, LeaseInstruction, Volume};
+use druid_sidecar_core::recovery::{InstructionAction, MemberData, OrderProgress};
+
+use crate::initialization::Initializer;
+use crate::mounted_config::MemberConfig;
+use crate::peer_urls::StopError;
+
+/// A volume that cannot be read or written.
+struct DiskFault {
+    message: String,
+    /// The data may be intact if only writes fail.
+    data: MemberData,
+}
+
+impl Initializer {
+    /// Reports progress if the Lease contains an order.
+    pub(crate) async fn report_order(
+        &self,
+        lease: &LeaseInstruction,
+        progress: OrderProgress,
+        config: &MemberConfig,
+    ) {
+        let LeaseInstruction::Order(instruction) = lease else {
+            return;
+        };
+
+        let mut report = instruction.report(progress);
+        match &report.course {
+            // The operator chooses between this data and the backup. After a revocation, there is nothing to choose.
+            OrderProgress::Holds {
+                data: MemberData::Data { .. },
+            } if instruction.revokes.is_none() => {
+                report.lineage = Some(self.seed.lineage(&instruction.task).await);
+            }
+            OrderProgress::Done => {
+                if let Ok(journal) = self.seed.journal(&instruction.task).await {
+                    report.outcome = journal.outcome;
+                }
+            }
+            OrderProgress::Holds { .. } | OrderProgress::Failed { .. } => {}
+        }
+
+        self.leases.report(&config.name, report).await;
+    }
+
+    /// After a failed initialization, reports a volume that cannot be read or written, with as much of its content as
+    /// is readable. A recovery would otherwise wait for this member until it times out.
+    pub(crate) async fn report_disk_fault(&self) {
+        let Ok(config) = self.source.member_config() else {
+            return;
+        };
+        let lease = self.leases.member(&config.name).await;
+        let LeaseInstruction::Order(instruction) = lease.instruction else {
+            return;
+        };
+
+        let record = self.data.order_record().await.unwrap_or_default();
+        let action = instruction.follow(record.as_ref());
+        if action == InstructionAction::Done {
+            return;
+        }
+        let Some(fault) = self.find_disk_fault().await else {
+            return;
+        };
+
+        // A hold in response to a revocation asserts that no cluster was started, which a broken disk cannot show.
+        let progress = if action == InstructionAction::Hold && instruction.revokes.is_none() {
+            OrderProgress::Holds { data: fault.data }
+        } else {
+            OrderProgress::Failed {
+                why: fault.message.clone(),
+            }
+        };
+
+        let mut report = instruction.report(progress);
+        report.disk = Some(fault.message);
+        self.leases.report(&config.name, report).await;
+    }
+
+    /// Tries to record a hold and to read the data. A running etcd and another namespace's volume are not faults.
+    async fn find_disk_fault(&self) -> Option<DiskFault> {
+        if let Ok(Data::Locked) = self.data.inspect(&[]).await {
+            return None;
+        }
+
+        let written = match self.data.claim().await {
+            Ok(Volume::Foreign(_)) => return None,
+            Ok(Volume::Ours) => self.data.record_hold().await,
+            Err(error) => Err(error),
+        };
+
+        match (self.data.member_data().await, written) {
+            (Ok(_), Ok(())) => None,
+            (Ok(data), Err(write_error)) => Some(DiskFault {
+                message: write_error.to_string(),
+                data,
+            }),
+            (Err(read_error), _) => Some(DiskFault {
+                message: read_error.to_string(),
+                data: MemberData::Broken {
+                    why: read_error.to_string(),
+                },
+            }),
+        }
+    }
+
+    /// Reports that the order cannot continue, because the isolated etcd still runs.
+    pub(super) async fn report_failed_stop(&self, error: &StopError) {
+        let Ok(config) = self.source.member_config() else {
+            return;
+        };
+        tracing::error!(why = error.to_string(), "stopping etcd failed");
+
+        let why = format!(
+            "cannot stop etcd after it has applied the WAL ({error}); restart the etcd container"
+        );
+        let lease = self.leases.member(&config.name).await;
+        self.report_order(&lease.instruction, OrderProgress::Failed { why }, &config)
+            .await;
+    }
+}
