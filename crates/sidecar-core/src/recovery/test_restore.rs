@@ -1,6 +1,8 @@
 //! The requests with which a restore task checks its target before it stops any member.
 
+use druid_backup_core::listing;
 use druid_backup_core::point::{Point, Target};
+use druid_backup_core::restorable::Refusal;
 use druid_backup_core::timeline::{TaskFingerprint, TimelineSelector};
 use druid_etcd_format::Revision;
 use druid_util::quantity::format_bytes;
@@ -37,6 +39,16 @@ pub enum BackupDefect {
 }
 
 impl BackupDefect {
+    /// Classifies a restore that reached no revision. An empty timeline beside one with a usable full snapshot has a
+    /// refusal of its own, so it does not count as an empty store.
+    pub fn from_refusal(refusal: &Refusal) -> Self {
+        if matches!(refusal, Refusal::Nothing(listing::Refusal::Empty { .. })) {
+            Self::Empty
+        } else {
+            Self::Corrupt
+        }
+    }
+
     /// Returns the wire format, which is a valid value of an HTTP header.
     pub fn code(self) -> String {
         match self {

@@ -341,6 +341,12 @@ fn backup_is_restored_up_to_its_damaged_newest_delta() {
         "{}",
         reply.body
     );
+    let code = format!("druid-error-code: backuppartial={intact}");
+    assert!(
+        reply.headers.to_lowercase().contains(&code),
+        "{}",
+        reply.headers
+    );
     it.execute(
         &json!({"task": "t", "order": "Restore", "plan": {"seen": 1, "revision": intact}}),
         "done",
