@@ -32,7 +32,7 @@ use serde_with_macros::skip_serializing_none;
 pub use self::auth::{Auth, SecretKeyReference};
 pub use self::backup::{Backup, Compression, LeaderElection, SnapshotCompaction};
 pub use self::bootstrap::{Bootstrap, BootstrapPhase, BootstrapRestore, BootstrapStatus};
-pub use self::encryption::{Decryption, Encryption};
+pub use self::encryption::{Decryption, Encryption, EncryptionAnnotationError};
 pub use self::external::{
     AdvertisedUrls, ExistingCluster, ExistingMember, JoinedCluster, JoinedMember, MemberUrls,
     UrlsOfMembers,

@@ -32,12 +32,13 @@ pub use definitions::Kind;
 pub use etcd::{
     AdditionalPeerUrls, AdvertisedUrls, Auth, Backup, Bootstrap, BootstrapPhase, BootstrapRestore,
     BootstrapStatus, CaReference, ClientService, Compression, CrossVersionObjectReference,
-    Decryption, Encryption, Etcd, EtcdConfig, EtcdMember, EtcdSpec, EtcdStatus, ExistingCluster,
-    ExistingMember, HaltRecord, JoinedCluster, JoinedMember, LeaderElection, MAX_MEMBERS,
-    Maintenance, ManagedSecret, ManagedTls, MemberRecord, MemberUrls, PeerTls, ProblemRecord,
-    ReplacementRecord, RevisionRecord, SchedulingConstraints, SecretKeyReference, SharedConfig,
-    SnapshotCompaction, SnapshotRecord, Tls, Upgrade, UpgradeHistory, UpgradeMember, UpgradeRecord,
-    UpgradeSnapshot, UpgradeStatus, UrlsOfMembers, WaitRecord,
+    Decryption, Encryption, EncryptionAnnotationError, Etcd, EtcdConfig, EtcdMember, EtcdSpec,
+    EtcdStatus, ExistingCluster, ExistingMember, HaltRecord, JoinedCluster, JoinedMember,
+    LeaderElection, MAX_MEMBERS, Maintenance, ManagedSecret, ManagedTls, MemberRecord, MemberUrls,
+    PeerTls, ProblemRecord, ReplacementRecord, RevisionRecord, SchedulingConstraints,
+    SecretKeyReference, SharedConfig, SnapshotCompaction, SnapshotRecord, Tls, Upgrade,
+    UpgradeHistory, UpgradeMember, UpgradeRecord, UpgradeSnapshot, UpgradeStatus, UrlsOfMembers,
+    WaitRecord,
 };
 pub use number::Int32;
 pub use ops_task::{

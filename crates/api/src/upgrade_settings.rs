@@ -4,12 +4,25 @@ use druid_upgrade::etcd::version::Minor;
 use druid_util::duration::GoDuration;
 use jiff::SignedDuration;
 use serde_json::Value;
+use thiserror::Error;
 
 use super::annotation;
 use super::etcd::{Etcd, Upgrade};
 
 /// Annotation of an Etcd: `spec.upgrade` as JSON, for CRDs that prune that field.
 pub const UPGRADE_ANNOTATION: &str = "druid.gardener.cloud/upgrade";
+
+#[derive(Debug, Error)]
+enum InvalidUpgradeAnnotation {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("unknown field {0:?}")]
+    UnknownField(String),
+    #[error("memberStartTimeout {0:?} is not a positive duration such as \"10m\"")]
+    MemberStartTimeout(String),
+    #[error("{0:?} is not a minor version such as \"3.5\"")]
+    Version(String),
+}
 
 /// The upgrade settings of an Etcd. A field of `spec.upgrade` takes precedence over [`UPGRADE_ANNOTATION`].
 /// An invalid annotation pauses upgrades, because it may be a mistyped pause.
@@ -36,7 +49,8 @@ pub fn upgrade_settings(etcd: &Etcd) -> Upgrade {
 
 /// Why [`UPGRADE_ANNOTATION`] is invalid, if it is.
 pub fn upgrade_annotation_error(etcd: &Etcd) -> Option<String> {
-    parse_settings(annotation(&etcd.metadata, UPGRADE_ANNOTATION)?).err()
+    let text = annotation(&etcd.metadata, UPGRADE_ANNOTATION)?;
+    parse_settings(text).err().map(|error| error.to_string())
 }
 
 /// The value of [`UPGRADE_ANNOTATION`], if it is valid.
@@ -51,27 +65,27 @@ pub fn parse_timeout(text: &str) -> Option<SignedDuration> {
 }
 
 /// The API server does not validate annotations, so unknown fields and invalid values are rejected here.
-fn parse_settings(text: &str) -> Result<Upgrade, String> {
-    let fields: serde_json::Map<String, Value> =
-        serde_json::from_str(text).map_err(|it| it.to_string())?;
-    let settings: Upgrade =
-        serde_json::from_value(fields.clone().into()).map_err(|it| it.to_string())?;
-    let known = serde_json::to_value(&settings).map_err(|it| it.to_string())?;
+fn parse_settings(text: &str) -> Result<Upgrade, InvalidUpgradeAnnotation> {
+    let fields: serde_json::Map<String, Value> = serde_json::from_str(text)?;
+    let settings: Upgrade = serde_json::from_value(fields.clone().into())?;
+
+    let known = serde_json::to_value(&settings)?;
     let is_unknown = |(name, value): &(&String, &Value)| !value.is_null() && known[*name].is_null();
     if let Some((name, _)) = fields.iter().find(is_unknown) {
-        return Err(format!("unknown field {name:?}"));
+        return Err(InvalidUpgradeAnnotation::UnknownField(name.clone()));
     }
+
     if let Some(timeout) = &settings.member_start_timeout
         && parse_timeout(timeout).is_none()
     {
-        return Err(format!(
-            "memberStartTimeout {timeout:?} is not a positive duration such as \"10m\""
+        return Err(InvalidUpgradeAnnotation::MemberStartTimeout(
+            timeout.clone(),
         ));
     }
     match &settings.version {
-        Some(version) if version.parse::<Minor>().is_err() => Err(format!(
-            "{version:?} is not a minor version such as \"3.5\""
-        )),
+        Some(version) if version.parse::<Minor>().is_err() => {
+            Err(InvalidUpgradeAnnotation::Version(version.clone()))
+        }
         Some(_) | None => Ok(settings),
     }
 }

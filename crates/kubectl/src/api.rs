@@ -438,7 +438,10 @@ pub(super) fn removed_path(before: &Value, after: &Value) -> Option<String> {
 
 pub(super) fn parsed(object: EtcdObject) -> Result<Box<Etcd>, KubectlError> {
     let EtcdObject { name, etcd, .. } = object;
-    etcd.map_err(|why| KubectlError::Unreadable { name, why })
+    etcd.map_err(|error| KubectlError::Unreadable {
+        name,
+        why: error.to_string(),
+    })
 }
 
 pub(super) fn lookup<T>(found: Result<T, KubectlError>) -> Lookup<T> {

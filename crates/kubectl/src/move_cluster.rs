@@ -154,8 +154,8 @@ impl Side {
             let invalid =
                 |why: String| Refusal::InvalidSpec(format!("--patch {}: {why}", path.display()));
             let text = druid_common::text::read(path).map_err(|it| invalid(it.to_string()))?;
-            target = patched(&target, &druid_common::text::yaml(&text).map_err(invalid)?)
-                .map_err(invalid)?;
+            let patch = druid_common::text::yaml(&text).map_err(invalid)?;
+            target = patched(&target, &patch).map_err(|it| invalid(it.to_string()))?;
         }
         for (secret, host) in move_cluster::check(source, &target, apart)? {
             if let Lookup::Found(found) = self.cluster.secret(&secret).await
@@ -228,19 +228,27 @@ async fn ignore_conflict<T>(request: impl Future<Output = kube::Result<T>>) -> k
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+enum InvalidPatch {
+    #[error("the patch is not a mapping; expected a document such as `spec: {{ ... }}`")]
+    NotAMapping,
+    #[error(transparent)]
+    NotAnEtcd(#[from] serde_json::Error),
+    #[error("an Etcd has no field {0}")]
+    UnknownField(String),
+}
+
 /// Applies the patch. An unknown field is an error, so that typos are not silently dropped.
-fn patched(target: &Etcd, patch: &Value) -> Result<Etcd, String> {
+fn patched(target: &Etcd, patch: &Value) -> Result<Etcd, InvalidPatch> {
     // serde's error would quote the content, and a file passed by mistake may be a private key.
     if !patch.is_object() {
-        return Err(
-            "the patch is not a mapping; expected a document such as `spec: { ... }`".to_owned(),
-        );
+        return Err(InvalidPatch::NotAMapping);
     }
     let mut merged = json!(target);
     json_patch::merge(&mut merged, patch);
-    let read: Etcd = serde_json::from_value(merged.clone()).map_err(|it| it.to_string())?;
+    let read: Etcd = serde_json::from_value(merged.clone())?;
     let lost = removed_path(&merged, &json!(read));
-    lost.map_or(Ok(read), |it| Err(format!("an Etcd has no field {it}")))
+    lost.map_or(Ok(read), |it| Err(InvalidPatch::UnknownField(it)))
 }
 
 #[cfg(test)]
@@ -251,6 +259,6 @@ mod tests {
     fn key_passed_as_a_patch_is_not_leaked() {
         let etcd = json!({ "metadata": {}, "spec": { "replicas": 1, "labels": {}, "etcd": {}, "backup": {} } });
         let why = patched(&serde_json::from_value(etcd).unwrap(), &json!("SECRET")).unwrap_err();
-        assert!(!why.contains("SECRET"), "{why}");
+        assert!(!why.to_string().contains("SECRET"), "{why}");
     }
 }

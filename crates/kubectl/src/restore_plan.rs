@@ -24,7 +24,7 @@ pub(super) async fn run(
     let etcd = cluster.etcd(&name).await?;
     let leases = cluster.leases(&name).await;
     let sidecar = async {
-        let etcd = etcd.etcd.as_ref().map_err(Clone::clone);
+        let etcd = etcd.etcd.as_ref().map_err(ToString::to_string);
         match etcd.and_then(|it| Spec::parse(it).map_err(|it| it.to_string())) {
             Ok(spec) => cluster.store_report(&spec, &leases).await,
             Err(why) => (StoreReport::Silent(why), RestoreCheck::default()),

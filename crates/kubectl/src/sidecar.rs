@@ -41,7 +41,25 @@ const TEST_RESTORE_TIMEOUT: Duration = Duration::from_mins(30);
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// A status code and a body, or the cause of the failure.
-type Response = Result<(u16, Vec<u8>), String>;
+type Response = Result<(u16, Vec<u8>), QueryError>;
+
+/// Why a sidecar gave no usable response.
+#[derive(Debug, Error)]
+enum QueryError {
+    #[error(transparent)]
+    Send(#[from] SendError),
+    #[error("{source}; {}", network_policy_hint(*port))]
+    Timeout { source: SendError, port: u16 },
+    /// The API server could not connect to the pod.
+    #[error("{message}; {}", network_policy_hint(*port))]
+    Dial { message: String, port: u16 },
+    #[error("a test restore requires the permission to list Leases: {0}")]
+    LeasesUnknown(String),
+    #[error("status {status}: {}", excerpt(body.trim(), MAX_ERROR_CHARS))]
+    Status { status: u16, body: String },
+    #[error("{}", excerpt(&.0.to_string(), MAX_ERROR_CHARS))]
+    Json(#[from] serde_json::Error),
+}
 
 #[derive(Debug, Default)]
 pub(super) struct MemberAnswers {
@@ -81,6 +99,7 @@ impl Cluster {
                 let answers = self.ask(client, spec, &pod, "/member", MEMBER_TIMEOUT);
                 answers
                     .await
+                    .map_err(|error| error.to_string())
                     .and_then(|(status, body)| parse_answer(status, &body))
             };
             (MemberName(spec.member(at)), request.await)
@@ -146,7 +165,7 @@ impl Cluster {
                 .await
             {
                 Ok((status, body)) => SidecarRole::through(status, &body),
-                Err(why) => SidecarRole::Unknown(why),
+                Err(why) => SidecarRole::Unknown(why.to_string()),
             };
             (pod, says)
         });
@@ -198,7 +217,9 @@ impl Cluster {
         leader: Result<&str, TaskFailure>,
     ) -> Result<Latest, TaskFailure> {
         let listed = self.ask(client, spec, leader?, "/snapshot/latest", LIST_TIMEOUT);
-        let (status, body) = listed.await.map_err(TaskFailure::BackupsUnknown)?;
+        let (status, body) = listed
+            .await
+            .map_err(|error| TaskFailure::BackupsUnknown(error.to_string()))?;
         chain(status, &body)
     }
 
@@ -214,10 +235,8 @@ impl Cluster {
             request = request.header(LEASE_UID_HEADER, uid);
         }
         let response = send(client, request, TEST_RESTORE_TIMEOUT).await;
-        match (response.map_err(|error| error.to_string())?, leases) {
-            ((403, _), Lookup::Unknown(why)) => Err(format!(
-                "a test restore requires the permission to list Leases: {why}"
-            )),
+        match (response?, leases) {
+            ((403, _), Lookup::Unknown(why)) => Err(QueryError::LeasesUnknown(why.clone())),
             (response, _) => Ok(response),
         }
     }
@@ -231,14 +250,14 @@ impl Cluster {
         deadline: Duration,
     ) -> Response {
         let response = send(client, self.proxy_request(spec, pod, route), deadline).await;
-        let cause = match &response {
-            Err(timeout @ SendError::Timeout(_)) => Some(timeout.to_string()),
-            Err(SendError::Failed(_)) => None,
-            Ok((_, body)) => dial_error(body),
-        };
-        match cause {
-            Some(cause) => Err(format!("{cause}; {}", network_policy_hint(spec))),
-            None => response.map_err(|error| error.to_string()),
+        let port = spec.ports.backup;
+        match response {
+            Err(source @ SendError::Timeout(_)) => Err(QueryError::Timeout { source, port }),
+            Err(source @ SendError::Failed(_)) => Err(source.into()),
+            Ok((status, body)) => match dial_error(&body) {
+                Some(message) => Err(QueryError::Dial { message, port }),
+                None => Ok((status, body)),
+            },
         }
     }
 
@@ -252,16 +271,13 @@ impl Cluster {
     }
 }
 
-fn parse_access(response: Response) -> Result<Access, String> {
+fn parse_access(response: Response) -> Result<Access, QueryError> {
     let (status, body) = response?;
     if status != 200 {
-        let text = String::from_utf8_lossy(&body);
-        return Err(format!(
-            "status {status}: {}",
-            excerpt(text.trim(), MAX_ERROR_CHARS)
-        ));
+        let body = String::from_utf8_lossy(&body).into_owned();
+        return Err(QueryError::Status { status, body });
     }
-    serde_json::from_slice(&body).map_err(|error| excerpt(&error.to_string(), MAX_ERROR_CHARS))
+    Ok(serde_json::from_slice(&body)?)
 }
 
 fn lease_uid<'a>(spec: &Spec, pod: &str, leases: &'a Lookup<Vec<Lease>>) -> Option<&'a str> {
@@ -283,11 +299,10 @@ fn dial_error(body: &[u8]) -> Option<String> {
 }
 
 /// Depending on the network plugin, a `NetworkPolicy` causes a timeout or a refused connection.
-fn network_policy_hint(spec: &Spec) -> String {
+fn network_policy_hint(port: u16) -> String {
     format!(
-        "if the sidecar is running, a NetworkPolicy may block the API server: allow ingress to port {} from an ipBlock \
-         with the API server's addresses, for example in the chart value networkPolicy.monitoring",
-        spec.ports.backup
+        "if the sidecar is running, a NetworkPolicy may block the API server: allow ingress to port {port} from an ipBlock \
+         with the API server's addresses, for example in the chart value networkPolicy.monitoring"
     )
 }
 

@@ -69,24 +69,26 @@ pub(super) async fn run(cluster: &Cluster, args: &TakeoverArgs) -> Result<ExitCo
     Ok(ExitCode::SUCCESS)
 }
 
-async fn check_crd(cluster: &Cluster) -> Result<(), String> {
+#[derive(Debug, thiserror::Error)]
+enum CrdWarning {
+    #[error(transparent)]
+    Unreadable(#[from] KubectlError),
+    #[error(transparent)]
+    NotServed(#[from] crd_check::DefinitionProblem),
+    #[error("the installed CRD prunes {}; Helm does not replace it, so run: {INSTALL_CRDS}", .0.join(", "))]
+    Prunes(Vec<&'static str>),
+}
+
+async fn check_crd(cluster: &Cluster) -> Result<(), CrdWarning> {
     let [etcds, _] = crd_check::NEEDED;
     let kind = GroupVersionKind::gvk("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
     let api = Api::<DynamicObject>::all_with(cluster.client.clone(), &ApiResource::from_gvk(&kind));
-    let stored = cluster
-        .request("get the CRD", api.get(etcds.name))
-        .await
-        .map_err(|it| it.to_string())?;
-    let pruned = etcds
-        .check(Some(&stored.data))
-        .map_err(|it| it.to_string())?;
+    let stored = cluster.request("get the CRD", api.get(etcds.name)).await?;
+    let pruned = etcds.check(Some(&stored.data))?;
     if pruned.is_empty() {
         return Ok(());
     }
-    Err(format!(
-        "the installed CRD prunes {}; Helm does not replace it, so run: {INSTALL_CRDS}",
-        pruned.join(", ")
-    ))
+    Err(CrdWarning::Prunes(pruned))
 }
 
 /// Stops etcd-druid and waits for its last pod, because two operators would overwrite each other's changes.

@@ -15,4 +15,4 @@ pub use conditions::{Assessment, diverged_pods};
 pub use history::{Blocker, History, Plan};
 pub use reports::Reports;
 pub use scheduled::{is_scheduled_task, scheduled_task};
-pub use settings::{Settings, valid_annotation};
+pub use settings::{InvalidSettings, Settings, valid_annotation};

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use serde_with_macros::skip_serializing_none;
+use thiserror::Error;
 
 use super::{Etcd, EtcdSpec};
 use crate::{SecretReference, names};
@@ -41,6 +42,18 @@ pub struct Decryption {
     pub allow_unauthenticated: Option<bool>,
 }
 
+/// Why the annotation is invalid. The error has no source, because serde would quote the annotation, into which a private
+/// key may have been pasted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
+pub enum EncryptionAnnotationError {
+    #[error("it is not a JSON object")]
+    NotAnObject,
+    #[error("a field has the wrong type")]
+    WrongType,
+    #[error("it has an unknown field")]
+    UnknownField,
+}
+
 impl Etcd {
     /// Returns the encryption settings in effect: the field, else the annotation, else those that were last applied.
     /// A CRD that prunes the field, or a controller that replaces all annotations, must not disable encryption.
@@ -62,23 +75,24 @@ impl Etcd {
         spec
     }
 
-    /// Returns the field or the annotation, or why the annotation is invalid. The error does not quote the annotation,
-    /// into which a private key may have been pasted.
-    pub fn specified_encryption(&self) -> Result<Option<Box<Encryption>>, &'static str> {
+    /// Returns the field or the annotation, or why the annotation is invalid.
+    pub fn specified_encryption(
+        &self,
+    ) -> Result<Option<Box<Encryption>>, EncryptionAnnotationError> {
         let annotations = self.metadata.annotations.as_ref();
         let annotation = annotations.and_then(|it| it.get(names::BACKUP_ENCRYPTION));
         let (None, Some(text)) = (&self.spec.backup.encryption, annotation) else {
             return Ok(self.spec.backup.encryption.clone());
         };
         let fields: Map<String, Value> =
-            serde_json::from_str(text).map_err(|_| "it is not a JSON object")?;
+            serde_json::from_str(text).map_err(|_| EncryptionAnnotationError::NotAnObject)?;
         let parsed: Box<Encryption> =
-            serde_json::from_str(text).map_err(|_| "a field has the wrong type")?;
+            serde_json::from_str(text).map_err(|_| EncryptionAnnotationError::WrongType)?;
         let known = json!(parsed);
         let is_unknown =
             |(name, value): (&String, &Value)| !value.is_null() && known[name].is_null();
         if fields.iter().any(is_unknown) {
-            return Err("it has an unknown field");
+            return Err(EncryptionAnnotationError::UnknownField);
         }
         Ok(Some(parsed))
     }

@@ -5,6 +5,7 @@ use druid_api::{Etcd, EtcdStatus, names};
 use jiff::Timestamp;
 use kube_core::{DeserializeGuard, Resource as _};
 use serde_json::Value;
+use thiserror::Error;
 
 /// An Etcd that a newer version wrote may not parse. That must not hide the other Etcds in a list.
 #[derive(Clone, Debug)]
@@ -13,8 +14,13 @@ pub struct EtcdObject {
     pub name: String,
     pub created: Option<Timestamp>,
     /// The object, or its parse error.
-    pub etcd: Result<Box<Etcd>, String>,
+    pub etcd: Result<Box<Etcd>, UnreadableEtcd>,
 }
+
+/// The parse error of an Etcd. [`DeserializeGuard`] keeps only its message.
+#[derive(Clone, Debug, Error)]
+#[error("{0}")]
+pub struct UnreadableEtcd(String);
 
 impl EtcdObject {
     pub fn of(object: DeserializeGuard<Etcd>) -> Self {
@@ -23,7 +29,10 @@ impl EtcdObject {
             namespace: metadata.namespace.clone().unwrap_or_default(),
             name: metadata.name.clone().unwrap_or_default(),
             created: metadata.creation_timestamp.as_ref().map(|it| it.0),
-            etcd: object.0.map(Box::new).map_err(|invalid| invalid.error),
+            etcd: object
+                .0
+                .map(Box::new)
+                .map_err(|invalid| UnreadableEtcd(invalid.error)),
         }
     }
 
@@ -49,7 +58,7 @@ impl From<Value> for EtcdObject {
                 namespace: String::new(),
                 name: String::new(),
                 created: None,
-                etcd: Err(error.to_string()),
+                etcd: Err(UnreadableEtcd(error.to_string())),
             },
         }
     }

@@ -74,7 +74,7 @@ impl Row {
             Ok(etcd) => etcd,
             Err(error) => {
                 return Self {
-                    unreadable: Some(error.clone()),
+                    unreadable: Some(error.to_string()),
                     ..bare
                 };
             }

@@ -62,7 +62,7 @@ pub fn judge(inputs: &PreflightInputs) -> PreflightReport {
         Ok(etcd) => report.check_all(etcd, inputs),
         Err(why) => report
             .blockers
-            .push(UpgradeBlocker::Unreadable(why.clone())),
+            .push(UpgradeBlocker::Unreadable(why.to_string())),
     }
     report
 }

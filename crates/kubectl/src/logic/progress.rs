@@ -65,7 +65,7 @@ impl Progress {
         let bare = Self {
             namespace: found.namespace.clone(),
             name: found.name.clone(),
-            unreadable: found.etcd.as_ref().err().cloned(),
+            unreadable: found.etcd.as_ref().err().map(ToString::to_string),
             ..Self::default()
         };
         let Some(etcd) = found.readable() else {

@@ -165,7 +165,7 @@ pub fn plan(observed: &RestorePlanInputs, now: Timestamp) -> Plan {
     plan.store = etcd.and_then(store);
     plan.present_revision = present(observed.live.as_ref());
     let Some(etcd) = etcd else {
-        let why = observed.etcd.etcd.as_ref().err().cloned();
+        let why = observed.etcd.etcd.as_ref().err();
         plan.no_sidecar = why.map(|it| format!("the Etcd cannot be read: {it}"));
         return plan;
     };

@@ -315,20 +315,28 @@ fn network_policies(root: &mut Section, notes: &mut Notes) -> NetworkPolicies {
 #[serde(try_from = "Value")]
 struct StrictPeer(NetworkPolicyPeer);
 
+#[derive(Debug, thiserror::Error)]
+enum InvalidPeer {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("unknown field {0}")]
+    UnknownField(String),
+    #[error("expected podSelector, namespaceSelector or ipBlock")]
+    Empty,
+}
+
 impl TryFrom<Value> for StrictPeer {
-    type Error = String;
+    type Error = InvalidPeer;
 
     fn try_from(given: Value) -> Result<Self, Self::Error> {
-        let peer = NetworkPolicyPeer::deserialize(&given).map_err(|error| error.to_string())?;
+        let peer = NetworkPolicyPeer::deserialize(&given)?;
         let differences = compare(&given, &json!(peer));
         let unknown = differences
             .iter()
             .find(|difference| difference.theirs.as_ref().is_some_and(|it| !it.is_null()));
         match unknown {
-            Some(unknown) => Err(format!("unknown field {}", unknown.path)),
-            None if peer == NetworkPolicyPeer::default() => {
-                Err("expected podSelector, namespaceSelector or ipBlock".to_owned())
-            }
+            Some(unknown) => Err(InvalidPeer::UnknownField(unknown.path.clone())),
+            None if peer == NetworkPolicyPeer::default() => Err(InvalidPeer::Empty),
             None => Ok(Self(peer)),
         }
     }

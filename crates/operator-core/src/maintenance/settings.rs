@@ -9,6 +9,7 @@ use druid_util::duration::GoDuration;
 use druid_util::quantity::Quantity;
 use jiff::SignedDuration;
 use serde_json::{Map, Value, json};
+use thiserror::Error;
 
 const DEFAULT_DEFRAGMENT_INTERVAL: Duration = Duration::from_hours(24);
 
@@ -18,6 +19,26 @@ pub struct Settings {
     /// `None` if free space alone causes no defragmentation.
     pub(super) defragment_interval: Option<SignedDuration>,
     pub(super) monitor: MonitorSettings,
+}
+
+#[derive(Debug, Error)]
+pub enum InvalidSettings {
+    #[error("annotation {name}: {0}", name = names::MAINTENANCE)]
+    Annotation(#[source] Box<Self>),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("unknown field {0:?}")]
+    UnknownField(String),
+    #[error("defragmentMinSize: invalid size {0:?}")]
+    MinSize(String),
+    #[error("{field}: {value} is not between {} and {}", range.start(), range.end())]
+    Percent {
+        field: &'static str,
+        value: i64,
+        range: RangeInclusive<u8>,
+    },
+    #[error("{field}: {text:?} is neither 0s nor a duration of at least 1s")]
+    Interval { field: &'static str, text: String },
 }
 
 impl Settings {
@@ -34,12 +55,12 @@ impl Settings {
     }
 
     /// Returns the settings of an Etcd, or why they are invalid. `spec.maintenance` replaces the annotation.
-    pub fn of(etcd: &Etcd) -> Result<Self, String> {
+    pub fn of(etcd: &Etcd) -> Result<Self, InvalidSettings> {
         let annotated = annotation(&etcd.metadata, names::MAINTENANCE);
         let mut settings = match (&etcd.spec.maintenance, annotated) {
             (Some(spec), _) => Self::parse(spec)?,
             (None, Some(text)) => Self::parse_annotation(text)
-                .map_err(|why| format!("annotation {}: {why}", names::MAINTENANCE))?,
+                .map_err(|error| InvalidSettings::Annotation(Box::new(error)))?,
             (None, None) => Self::parse(&Maintenance::default())?,
         };
         // Free space alone does not justify an outage of the only member.
@@ -50,20 +71,20 @@ impl Settings {
     }
 
     /// The API server does not validate annotations, so unknown fields are rejected here.
-    fn parse_annotation(text: &str) -> Result<Self, String> {
-        let fields: Map<String, Value> = serde_json::from_str(text).map_err(|it| it.to_string())?;
-        let spec: Maintenance = serde_json::from_str(text).map_err(|it| it.to_string())?;
+    fn parse_annotation(text: &str) -> Result<Self, InvalidSettings> {
+        let fields: Map<String, Value> = serde_json::from_str(text)?;
+        let spec: Maintenance = serde_json::from_str(text)?;
         let known = json!(spec);
         match fields
             .iter()
             .find(|(name, value)| !value.is_null() && known[*name].is_null())
         {
-            Some((name, _)) => Err(format!("unknown field {name:?}")),
+            Some((name, _)) => Err(InvalidSettings::UnknownField(name.clone())),
             None => Self::parse(&spec),
         }
     }
 
-    fn parse(spec: &Maintenance) -> Result<Self, String> {
+    fn parse(spec: &Maintenance) -> Result<Self, InvalidSettings> {
         if spec.enabled == Some(false) {
             return Ok(Self::disabled());
         }
@@ -80,8 +101,7 @@ impl Settings {
                 .parse::<Quantity>()
                 .ok()
                 .and_then(|it| it.value().try_into().ok());
-            monitor.min_bytes =
-                bytes.ok_or_else(|| format!("defragmentMinSize: invalid size {:?}", size.0))?;
+            monitor.min_bytes = bytes.ok_or_else(|| InvalidSettings::MinSize(size.0.clone()))?;
         }
         if let Some(text) = &spec.hash_check_interval {
             monitor.hash_seconds = interval("hashCheckInterval", text)?.as_secs();
@@ -105,22 +125,25 @@ pub fn valid_annotation(etcd: &Etcd) -> Option<&String> {
         .filter(|it| Settings::parse_annotation(it).is_ok())
 }
 
-fn percent(field: &str, Int32(value): Int32, range: RangeInclusive<u8>) -> Result<u8, String> {
+fn percent(
+    field: &'static str,
+    Int32(value): Int32,
+    range: RangeInclusive<u8>,
+) -> Result<u8, InvalidSettings> {
     let valid = u8::try_from(value).ok().filter(|it| range.contains(it));
-    valid.ok_or_else(|| {
-        format!(
-            "{field}: {value} is not between {} and {}",
-            range.start(),
-            range.end()
-        )
+    valid.ok_or(InvalidSettings::Percent {
+        field,
+        value,
+        range,
     })
 }
 
-fn interval(field: &str, text: &str) -> Result<Duration, String> {
+fn interval(field: &'static str, text: &str) -> Result<Duration, InvalidSettings> {
     match text.parse() {
         Ok(GoDuration(it)) if it.is_zero() || it.as_secs() > 0 => Ok(it),
-        Ok(_) | Err(_) => Err(format!(
-            "{field}: {text:?} is neither 0s nor a duration of at least 1s"
-        )),
+        Ok(_) | Err(_) => Err(InvalidSettings::Interval {
+            field,
+            text: text.to_owned(),
+        }),
     }
 }

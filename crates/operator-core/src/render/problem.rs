@@ -173,7 +173,9 @@ pub enum SpecError {
         "annotation {} is invalid: {cause}",
         druid_api::names::BACKUP_ENCRYPTION
     )]
-    InvalidEncryptionAnnotation { cause: &'static str },
+    InvalidEncryptionAnnotation {
+        cause: druid_api::EncryptionAnnotationError,
+    },
     /// A new Etcd with `spec.bootstrap` would reuse the PVCs of an earlier cluster.
     #[error(
         "spec.bootstrap is set, but PVC {claim} already exists and may hold the data of an earlier cluster"

@@ -42,7 +42,7 @@ pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
     let etcd = match &observed.etcd.etcd {
         Ok(etcd) => etcd.clone(),
         Err(why) => {
-            judge.gap("the Etcd resource", why);
+            judge.gap("the Etcd resource", &why.to_string());
             unreadable()
         }
     };

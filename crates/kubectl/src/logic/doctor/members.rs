@@ -125,7 +125,7 @@ impl Sources<'_> {
         };
         let name = MemberName(name);
         let pod = match address {
-            Some(_) => Err("externally managed".to_owned()),
+            Some(_) => Lookup::Unknown("externally managed".to_owned()),
             None => self.pod(&pod_name),
         };
         let known = self.status.members.iter().flatten();
@@ -142,17 +142,17 @@ impl Sources<'_> {
             None => self.health_from_status(&name, known),
         };
         let status = answer.and_then(Answer::status);
-        let state = pod.as_ref().map(|it| it.map(pod::state));
         Member {
             up: status.is_some() || serves == Answered::Known(true),
-            pod_ready: match &state {
-                Ok(state) => Some(*state == Some(PodState::Ready)),
-                Err(_) => None,
+            pod_ready: match &pod {
+                Lookup::Found(pod) => Some(pod::state(pod) == PodState::Ready),
+                Lookup::Missing => Some(false),
+                Lookup::Unknown(_) => None,
             },
-            pod_state: match state {
-                Ok(Some(state)) => Answered::Known(state.describe().to_owned()),
-                Ok(None) => Answered::Known("missing".to_owned()),
-                Err(why) => Answered::Unknown(why.clone()),
+            pod_state: match &pod {
+                Lookup::Found(pod) => Answered::Known(pod::state(pod).describe().to_owned()),
+                Lookup::Missing => Answered::Known("missing".to_owned()),
+                Lookup::Unknown(why) => Answered::Unknown(why.clone()),
             },
             role: self.role(&name, status, known),
             version: version(status, upgraded.and_then(|it| it.version.as_deref()), &pod),
@@ -171,14 +171,16 @@ impl Sources<'_> {
         since.is_some_and(|it| self.now.duration_since(it) > MAX_RESTART_TIME)
     }
 
-    fn pod(&self, name: &str) -> Result<Option<&Pod>, String> {
+    fn pod(&self, name: &str) -> Lookup<&Pod> {
         match &self.observed.pods {
             Lookup::Found(all) => {
                 let named = |it: &&Pod| it.metadata.name.as_deref() == Some(name);
-                Ok(all.iter().find(named))
+                all.iter()
+                    .find(named)
+                    .map_or(Lookup::Missing, Lookup::Found)
             }
-            Lookup::Missing => Ok(None),
-            Lookup::Unknown(why) => Err(why.clone()),
+            Lookup::Missing => Lookup::Missing,
+            Lookup::Unknown(why) => Lookup::Unknown(why.clone()),
         }
     }
 
@@ -276,7 +278,7 @@ fn reason(word: &str) -> String {
 fn version(
     status: Option<&Status>,
     upgraded: Option<&str>,
-    pod: &Result<Option<&Pod>, String>,
+    pod: &Lookup<&Pod>,
 ) -> Answered<Version> {
     if let Some(status) = status {
         return Answered::Known(status.version);
@@ -285,9 +287,9 @@ fn version(
         return Answered::Known(version);
     }
     match pod {
-        Err(why) => Answered::Unknown(why.clone()),
-        Ok(None) => Answered::Unknown("the pod does not exist".to_owned()),
-        Ok(Some(pod)) => {
+        Lookup::Unknown(why) => Answered::Unknown(why.clone()),
+        Lookup::Missing => Answered::Unknown("the pod does not exist".to_owned()),
+        Lookup::Found(pod) => {
             let tag = pod
                 .spec
                 .as_ref()

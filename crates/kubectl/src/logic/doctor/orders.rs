@@ -4,6 +4,7 @@ use druid_api::EtcdOpsTask;
 use druid_operator_core::ops_task::State;
 use druid_operator_core::status::Lookup;
 use druid_sidecar_core::recovery::Instruction;
+use druid_upgrade::etcd::cluster::Answered;
 
 use super::finding::{EvidenceSource, Finding, OrderingTask};
 use super::{DoctorInputs, Gap};
@@ -21,12 +22,12 @@ pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, EvidenceSource)>
         let finding = match Instruction::in_annotations(lease.metadata.annotations.as_ref()) {
             Ok(None) => continue,
             Ok(Some(reported)) => match ordering_task(observed, &reported) {
-                Ok(by) => Finding::RecoveryOrder {
+                Answered::Known(by) => Finding::RecoveryOrder {
                     member: member.clone(),
                     order: reported.order,
                     by,
                 },
-                Err(why) => {
+                Answered::Unknown(why) => {
                     gaps.push(Gap {
                         what: format!(
                             "the task behind the recovery instruction of member {member}"
@@ -46,19 +47,19 @@ pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, EvidenceSource)>
     (found, gaps)
 }
 
-fn ordering_task(observed: &DoctorInputs, reported: &Instruction) -> Result<OrderingTask, String> {
+fn ordering_task(observed: &DoctorInputs, reported: &Instruction) -> Answered<OrderingTask> {
     let tasks = match &observed.tasks {
         Lookup::Found(tasks) => tasks.as_slice(),
         Lookup::Missing => &[],
-        Lookup::Unknown(why) => return Err(why.clone()),
+        Lookup::Unknown(why) => return Answered::Unknown(why.clone()),
     };
     let has_uid = |it: &&EtcdOpsTask| it.metadata.uid.as_ref() == Some(&reported.task);
     let Some(task) = tasks.iter().find(has_uid) else {
-        return Ok(OrderingTask::Gone);
+        return Answered::Known(OrderingTask::Gone);
     };
     let name = task.metadata.name.clone().unwrap_or_default();
     let state = task.status.as_ref().and_then(|it| it.state.as_deref());
-    Ok(match state.and_then(State::parse) {
+    Answered::Known(match state.and_then(State::parse) {
         Some(State::Succeeded | State::Failed | State::Rejected) => OrderingTask::Over(name),
         Some(State::Pending | State::InProgress) | None => OrderingTask::UnderWay(name),
     })
