@@ -188,7 +188,9 @@ fn parse(line: Vec<OsString>) -> Result<Command, clap::Error> {
 
 /// Adapts the command lines of etcdbrctl and etcd-wrapper for the commands that replace them. Also returns the ignored
 /// flags.
-fn command_line(all: Vec<OsString>) -> Result<(Vec<OsString>, Vec<String>), String> {
+fn command_line(
+    all: Vec<OsString>,
+) -> Result<(Vec<OsString>, Vec<String>), sidecar::ConfigFileError> {
     let command = all.get(1).and_then(|name| name.to_str());
     let sifted = match command {
         Some("start-etcd") => return Ok((start_etcd::argv(all), Vec::new())),

@@ -21,7 +21,7 @@ pub struct Comparison {
 pub enum Agreement {
     Same,
     /// The first revision that differs.
-    Other(Revision),
+    DiffersAt(Revision),
     /// Compaction has removed the events.
     Unknown,
 }

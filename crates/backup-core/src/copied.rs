@@ -17,9 +17,9 @@ use super::timeline::TimelineId;
 
 /// The sequence number of a manifest, starting at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Number(u32);
+pub struct ManifestNumber(u32);
 
-impl Number {
+impl ManifestNumber {
     /// Returns `None` if the key does not name a manifest.
     pub fn parse(prefix: &Prefix, key: &str) -> Option<Self> {
         let digits = key.strip_prefix(&prefix.to_list())?;
@@ -87,15 +87,15 @@ mod tests {
     fn manifest_is_found_by_key_and_round_trips() {
         for prefix in ["", "a/b"] {
             let prefix = Prefix::parse(prefix).unwrap();
-            let first = Number::after(None);
-            let second = Number::after(Some(first));
+            let first = ManifestNumber::after(None);
+            let second = ManifestNumber::after(Some(first));
             let key = second.key(&prefix);
             assert!(key.ends_with("copied/00000002"), "{key}");
-            assert_eq!(Number::parse(&prefix, &key), Some(second));
+            assert_eq!(ManifestNumber::parse(&prefix, &key), Some(second));
             assert!(first < second);
             for other in ["copied/2", "copied/x", "v2/copied/00000002"] {
                 let other = format!("{}{other}", prefix.to_list());
-                assert_eq!(Number::parse(&prefix, &other), None, "{other}");
+                assert_eq!(ManifestNumber::parse(&prefix, &other), None, "{other}");
             }
         }
         let text =

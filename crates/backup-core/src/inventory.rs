@@ -117,7 +117,7 @@ pub struct Disagreement {
 /// Returns the comparisons that found a difference.
 pub fn disagreements(listing: &Listing, known: &ReadSoFar) -> Vec<Disagreement> {
     let disagreement = |(compared, agreement): (&Comparison, &Agreement)| match *agreement {
-        Agreement::Other(revision) => Some(Disagreement {
+        Agreement::DiffersAt(revision) => Some(Disagreement {
             timeline: listing.timelines().owner(&compared.objects[0].key),
             revision,
             objects: compared.objects.each_ref().map(|it| it.key.to_string()),
@@ -269,7 +269,7 @@ fn snapshot(
             (None, Read::Everything | Read::Nothing) => State::Unread,
         },
         damage,
-        holds: known.holds.get(&object.key).map(|it| it.get()),
+        holds: known.actual_revisions.get(&object.key).map(|it| it.get()),
         restored,
     }
 }

@@ -114,7 +114,7 @@ pub struct Listing {
     selection: Option<TimelineId>,
     parts: Vec<Object>,
     foreign: Vec<NameError>,
-    copied: Option<copied::Number>,
+    copied: Option<copied::ManifestNumber>,
     skew: ClockSkew,
 }
 
@@ -129,10 +129,10 @@ impl Listing {
             match Key::parse(prefix, key) {
                 Ok(key) if key.part.is_some() => listing.parts.push(Object { key, bytes }),
                 Ok(key) => listing.snapshots.push(Object { key, bytes }),
-                Err(_) if let Some(timeline) = Timeline::of_record_key(prefix, key) => {
+                Err(_) if let Some(timeline) = Timeline::from_record_key(prefix, key) => {
                     listing.timelines.insert(timeline);
                 }
-                Err(error) => match copied::Number::parse(prefix, key) {
+                Err(error) => match copied::ManifestNumber::parse(prefix, key) {
                     Some(number) => listing.copied = listing.copied.max(Some(number)),
                     None => listing.foreign.push(error),
                 },
@@ -320,7 +320,7 @@ impl Listing {
     }
 
     /// Returns the number of the newest copy manifest.
-    pub fn copied(&self) -> Option<copied::Number> {
+    pub fn copied(&self) -> Option<copied::ManifestNumber> {
         self.copied
     }
 

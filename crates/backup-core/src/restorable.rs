@@ -56,7 +56,7 @@ pub enum BaseChoice {
     /// The intact full snapshot that is nearest to the target.
     Newest,
     /// The full snapshot with this name, key or path, on any timeline. Other full snapshots are ignored.
-    At(String),
+    Named(String),
 }
 
 impl BaseChoice {
@@ -67,7 +67,7 @@ impl BaseChoice {
 
         match self {
             Self::Newest => true,
-            Self::At(path) => {
+            Self::Named(path) => {
                 let file_name = path.trim().rsplit('/').next();
                 file_name == Some(&*snapshot.key.name.to_string())
             }
@@ -162,7 +162,7 @@ impl RestoreRequest {
     ) -> Result<Self, Refusal> {
         let start_timeline = start_timeline(listing, base_choice)?;
         let timeline = match base_choice {
-            BaseChoice::At(_) => start_timeline,
+            BaseChoice::Named(_) => start_timeline,
             BaseChoice::Newest => timeline_with_target(listing, start_timeline, target),
         };
 
@@ -328,7 +328,7 @@ impl RoutePlanner<'_> {
 
     /// Returns the actual revision of a full snapshot, or requests the read that verifies the snapshot.
     fn require_verified(&self, base: &Object) -> Result<Revision, NoRoute> {
-        match self.known.holds.get(&base.key) {
+        match self.known.actual_revisions.get(&base.key) {
             Some(revision) => Ok(*revision),
             None => Err(Read::Base(base.clone()).into()),
         }
@@ -337,7 +337,7 @@ impl RoutePlanner<'_> {
 
 /// Returns the timeline of the base that the user has named, or else the selected timeline of the listing.
 fn start_timeline(listing: &Listing, base_choice: &BaseChoice) -> Result<TimelineId, Refusal> {
-    let BaseChoice::At(path) = base_choice else {
+    let BaseChoice::Named(path) = base_choice else {
         listing.require_unambiguous()?;
         return Ok(listing.timeline().id);
     };

@@ -34,7 +34,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::listing::{Listing, Object};
 use super::names::{Key, Kind};
-pub use exclusions::{deletable_despite_exclusions, kept_in_case_of_exclusions};
+pub use exclusions::deletable_despite_exclusions;
 use exponential::RETAINED_WEEKS;
 pub use timelines::{is_of_failed_restore, obsolete_records};
 

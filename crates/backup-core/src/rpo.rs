@@ -6,7 +6,7 @@
 use druid_etcd_format::Revision;
 use jiff::{SignedDuration, Timestamp};
 
-use super::snapshotter::State;
+use super::snapshotter::SnapshotterState;
 
 /// With more samples, every second one is dropped, which only overestimates the age.
 const MAX_SAMPLES: usize = 256;
@@ -63,7 +63,7 @@ impl Rpo {
     }
 
     /// Records what the store covers. An inactive snapshotter has no newer knowledge.
-    pub fn set_stored(&mut self, state: &State) {
+    pub fn set_stored(&mut self, state: &SnapshotterState) {
         if !state.active || self.leader_since.is_none() {
             return;
         }
@@ -107,13 +107,13 @@ mod tests {
     }
 
     /// A store with a full snapshot of revision 5 at second 10.
-    fn store(covered: Option<i64>) -> State {
+    fn store(covered: Option<i64>) -> SnapshotterState {
         let key = Key::parse(
             &Prefix::parse("p").unwrap(),
             "p/v2/Full-00000000-00000005-10",
         )
         .unwrap();
-        State {
+        SnapshotterState {
             health: Health::Idle,
             active: covered.is_some(),
             base: Some(Object { key, bytes: None }),

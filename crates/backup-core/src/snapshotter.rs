@@ -58,7 +58,7 @@ use thiserror::Error;
 use super::history::History;
 use super::listing::Object;
 use super::timeline::Conflict;
-pub use health::{Health, State};
+pub use health::{Health, SnapshotterState};
 pub use machine::Snapshotter;
 pub use view::StoreView;
 

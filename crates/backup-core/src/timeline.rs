@@ -65,7 +65,7 @@ pub use super::timeline_id::{DIRECTORY, ParseTimelineError, TimelineId, Timeline
 pub use fingerprint::TaskFingerprint;
 pub use selection::SelectError;
 pub use set::{REVISION_BUMP, Timelines};
-pub use standing::{Conflict, Standing};
+pub use standing::{Conflict, TimelineStatus};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timeline {
@@ -214,7 +214,7 @@ impl Timeline {
     };
 
     /// Returns `None` if the key does not name a record.
-    pub fn of_record_key(prefix: &Prefix, key: &str) -> Option<Self> {
+    pub fn from_record_key(prefix: &Prefix, key: &str) -> Option<Self> {
         let name = key.rsplit('/').next()?.strip_suffix(".json")?;
         let (id, placement) = match name.split_once(".from-") {
             Some((id, first)) => {

@@ -36,7 +36,7 @@ use jiff::Timestamp;
 use tokio::time::Instant;
 
 use self::deletion::Deleter;
-pub use self::deletion::{CollectedKind, Round};
+pub use self::deletion::{CollectedKind, CollectionSummary};
 use self::integrity::IntegrityChecks;
 
 /// The garbage collector of one store. Its state only saves requests and time, so a restart may lose it.
@@ -84,7 +84,11 @@ impl Collector {
     }
 
     /// Runs once, for the current timeline. Nothing is deleted if the listing fails.
-    pub async fn run(&mut self, location: &Location, now: Timestamp) -> Result<Round, StoreError> {
+    pub async fn run(
+        &mut self,
+        location: &Location,
+        now: Timestamp,
+    ) -> Result<CollectionSummary, StoreError> {
         let (listing, listed) = location.complete_listing().await?;
         self.run_listed(location, &listing, listed, now).await
     }
@@ -97,7 +101,7 @@ impl Collector {
         listing: &Listing,
         mut objects: Vec<Listed>,
         now: Timestamp,
-    ) -> Result<Round, StoreError> {
+    ) -> Result<CollectionSummary, StoreError> {
         objects.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         let watchdog = Watchdog::for_job();
         let listed = ListedStore {
@@ -115,7 +119,7 @@ impl Collector {
         })?
     }
 
-    async fn collect(&mut self, listed: &ListedStore<'_>) -> Result<Round, StoreError> {
+    async fn collect(&mut self, listed: &ListedStore<'_>) -> Result<CollectionSummary, StoreError> {
         self.integrity.forget_unlisted(listed.listing);
 
         let expired = retention::decide(listed.listing, &self.policy, listed.clocks);
@@ -127,10 +131,10 @@ impl Collector {
         let mut garbage = self.deletable_snapshots(listed, candidates).await?;
         garbage.extend(self.deletable_parts(listed).await?);
 
-        let mut round = Round {
+        let mut round = CollectionSummary {
             immutable: locked.len() as u64,
             corrupt_base: self.integrity.corrupt_newest_full(listed.listing),
-            ..Round::default()
+            ..CollectionSummary::default()
         };
         self.delete_garbage(listed, &garbage, &mut round).await;
         self.delete_obsolete_records(listed).await;
@@ -297,7 +301,7 @@ impl Collector {
         &mut self,
         listed: &ListedStore<'_>,
         garbage: &[Key],
-        round: &mut Round,
+        round: &mut CollectionSummary,
     ) {
         let store = listed.location.store.as_ref();
         for key in garbage {

@@ -13,8 +13,8 @@ use druid_backup_core::leftovers::Parts;
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::names::{Key, Prefix};
 use druid_backup_core::retention::Policy;
-use druid_backup_core::snapshotter::{Answer, Config, Denial, RequestedSnapshot, State};
-use druid_backup_core::timeline::Standing;
+use druid_backup_core::snapshotter::{Answer, Config, Denial, RequestedSnapshot, SnapshotterState};
+use druid_backup_core::timeline::TimelineStatus;
 use druid_common::schedule::CronSchedule;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::metrics::Failure;
@@ -26,7 +26,7 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::capture::Etcd;
-use super::collect::Round;
+use super::collect::CollectionSummary;
 use super::full::Request;
 use crate::meter::Channel;
 use driver::Driver;
@@ -71,9 +71,9 @@ impl SnapshotterOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leadership {
     /// This member is the leader.
-    Led,
+    Leader,
     /// Another member is the leader.
-    Deposed,
+    Follower,
     /// There is no leader, or etcd does not respond.
     Unknown,
 }
@@ -113,17 +113,17 @@ pub enum Notice {
         took: Duration,
     },
     /// A garbage collection run has ended.
-    Collected(Result<Round, StoreError>),
+    Collected(Result<CollectionSummary, StoreError>),
 }
 
 /// Controls and observes a running snapshotter.
 #[derive(Clone, Debug)]
 pub struct SnapshotterHandle {
     orders: mpsc::Sender<Order>,
-    state: watch::Receiver<State>,
+    state: watch::Receiver<SnapshotterState>,
     leases: watch::Receiver<Leases>,
     notices: broadcast::Sender<Notice>,
-    standing: watch::Receiver<Option<Standing>>,
+    standing: watch::Receiver<Option<TimelineStatus>>,
     location: Location,
 }
 
@@ -175,7 +175,7 @@ pub fn start(
 
 impl SnapshotterHandle {
     /// Reports the current leadership.
-    pub async fn lead(&self, leadership: Leadership) {
+    pub async fn set_leadership(&self, leadership: Leadership) {
         self.order(Order::Lead(leadership)).await;
     }
 
@@ -202,7 +202,7 @@ impl SnapshotterHandle {
     }
 
     /// Subscribes to the cluster's timeline, which is `None` unless this member takes the snapshots.
-    pub fn standing(&self) -> watch::Receiver<Option<Standing>> {
+    pub fn standing(&self) -> watch::Receiver<Option<TimelineStatus>> {
         self.standing.clone()
     }
 
@@ -222,7 +222,7 @@ impl SnapshotterHandle {
     }
 
     /// Subscribes to the snapshotter's state.
-    pub fn state(&self) -> watch::Receiver<State> {
+    pub fn state(&self) -> watch::Receiver<SnapshotterState> {
         self.state.clone()
     }
 

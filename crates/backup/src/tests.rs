@@ -106,7 +106,7 @@ impl Fixture {
         let mut options = options(root.path());
         change(&mut options);
         let (handle, task) = start(options, always(&etcd), Arc::new(failing.clone()));
-        handle.lead(Leadership::Led).await;
+        handle.set_leadership(Leadership::Leader).await;
         Self {
             cluster,
             etcd,
@@ -290,7 +290,7 @@ async fn failing_store_is_retried_with_backoff_and_without_data_loss() {
     assert!((2..=most.try_into().unwrap()).contains(&tries), "{tries}");
     let state = fixture.handle.state().borrow().clone();
     assert!(
-        matches!(&state.health, Health::Failing { why } if why.contains("503")),
+        matches!(&state.health, Health::Failing { message: why } if why.contains("503")),
         "{state:?}"
     );
     fixture.failing.writes.store(0, Ordering::SeqCst);
@@ -388,7 +388,7 @@ async fn watch_resumes_without_a_gap_after_an_etcd_restart() {
 async fn follower_takes_no_snapshots() {
     let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
     fixture.based().await;
-    fixture.handle.lead(Leadership::Deposed).await;
+    fixture.handle.set_leadership(Leadership::Follower).await;
     let answer = fixture.handle.full(false, TIMEOUT).await;
     assert_eq!(answer, Answer::Refused(Denial::NotLeader));
     let (_cluster, _root, listing) = fixture.stop().await;

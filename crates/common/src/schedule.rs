@@ -5,7 +5,7 @@
 
 use croner::parser::{CronParser, Seconds, Year};
 use druid_backup_core::snapshotter::Schedule;
-use druid_util::duration::GoDuration;
+use druid_util::duration::{DurationError, GoDuration};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
@@ -18,23 +18,35 @@ pub enum Cron {
     Every(i64),
 }
 
+#[derive(Debug, Error)]
+pub enum CronError {
+    #[error("unsupported time zone {0}: only UTC is supported")]
+    UnsupportedZone(String),
+    #[error(transparent)]
+    Interval(#[from] DurationError),
+    #[error("the interval is less than a second")]
+    IntervalTooShort,
+    #[error(transparent)]
+    Fields(#[from] croner::errors::CronError),
+}
+
 impl Cron {
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, CronError> {
         let text = without_zone(text)?;
         if let Some(length) = text.strip_prefix("@every") {
-            let length: GoDuration = length.trim().parse().map_err(|it| format!("{it}"))?;
+            let length: GoDuration = length.trim().parse()?;
             let seconds = i64::try_from(length.0.as_secs()).unwrap_or(i64::MAX);
             return if seconds > 0 {
                 Ok(Self::Every(seconds))
             } else {
-                Err("the interval is less than a second".to_owned())
+                Err(CronError::IntervalTooShort)
             };
         }
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
             .year(Year::Disallowed)
             .build();
-        let cron = parser.parse(text).map_err(|it| it.to_string())?;
+        let cron = parser.parse(text)?;
         Ok(Self::Fields(Box::new(cron)))
     }
 
@@ -54,7 +66,7 @@ impl Cron {
 }
 
 /// Strips an optional time zone prefix, which must be UTC.
-fn without_zone(text: &str) -> Result<&str, String> {
+fn without_zone(text: &str) -> Result<&str, CronError> {
     let text = text.trim();
     let zone = ["CRON_TZ=", "TZ="]
         .iter()
@@ -62,9 +74,7 @@ fn without_zone(text: &str) -> Result<&str, String> {
     match zone.map(|it| it.split_once(' ').unwrap_or((it, ""))) {
         None => Ok(text),
         Some(("UTC" | "Etc/UTC", rest)) => Ok(rest.trim_start()),
-        Some((zone, _)) => Err(format!(
-            "unsupported time zone {zone}: only UTC is supported"
-        )),
+        Some((zone, _)) => Err(CronError::UnsupportedZone(zone.to_owned())),
     }
 }
 
@@ -89,7 +99,7 @@ impl CronSchedule {
             text: text.to_owned(),
             why,
         };
-        let cron = Cron::parse(text).map_err(fail)?;
+        let cron = Cron::parse(text).map_err(|error| fail(error.to_string()))?;
         let window = match cron {
             Cron::Fields(_) => window(without_zone(text).unwrap_or(text)),
             Cron::Every(seconds) => SignedDuration::from_secs(seconds),

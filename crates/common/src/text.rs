@@ -44,17 +44,17 @@ impl From<Error> for YamlError {
     }
 }
 
-pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> {
     yaml_as(text, Options::default())
 }
 
 /// Parses YAML with strict booleans, so that `y` is a string.
-pub fn kubernetes_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+pub fn kubernetes_yaml<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> {
     yaml_as(text, serde_saphyr::options! { strict_booleans: true })
 }
 
-fn yaml_as<T: DeserializeOwned>(text: &str, options: Options) -> Result<T, String> {
-    serde_saphyr::from_str_with_options(text, options).map_err(|error| place_in_yaml(&error))
+fn yaml_as<T: DeserializeOwned>(text: &str, options: Options) -> Result<T, YamlError> {
+    serde_saphyr::from_str_with_options(text, options).map_err(YamlError::from)
 }
 
 /// Describes a YAML error by position and cause, without quoting the input.
@@ -90,7 +90,7 @@ mod tests {
             ("a: *SECRET", "line 1"),
             ("a: [SECRET", ""),
         ] {
-            let why = yaml::<Value>(text).unwrap_err();
+            let why = yaml::<Value>(text).unwrap_err().to_string();
             assert!(why.starts_with(place), "{text}: {why}");
             assert!(!why.contains("SECRET"), "{why}");
         }

@@ -51,6 +51,9 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use thiserror::Error;
 
+pub use rebuild::RebuildError;
+pub use single_member::SingleMemberError;
+
 /// The location of a data directory, which may not exist yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataDir {

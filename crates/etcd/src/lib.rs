@@ -50,7 +50,6 @@ pub use error::{Error, Kind, TlsFailure};
 pub use http::{Compactions, Http};
 pub use login::Login;
 use login::Token;
-pub use relayed_text::is_certificate_failure;
 pub use tls::{Pem, Tls, TlsConfig, TlsError};
 pub use types::{Cas, HashKv, Keys, Kv, Member, MemberStatus, Range, RangeOptions};
 pub use watch::{Event, Watch};

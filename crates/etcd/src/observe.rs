@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 pub use self::passwords::has_passwords;
 pub use crate::transport::PROBE_KEY;
-use crate::transport::{Membership, Probe, Transport, call, status};
+use crate::transport::{Membership, Probe, Transport, call, status, status_reply};
 use crate::{Client, Error, Member};
 
 /// The interval between the two readings of the raft term.
@@ -33,11 +33,15 @@ pub struct Survey {
     pub etcd: ClusterState,
     /// The member list; empty if it is not known.
     pub listed: Vec<Member>,
+    /// Whether a member is silent because either side rejected a certificate.
+    pub has_certificate_failure: bool,
 }
 
 impl Survey {
     /// Appends the reasons why members also failed to respond over another route.
     pub fn add_reasons(&mut self, other: &Self) {
+        self.has_certificate_failure |= other.has_certificate_failure;
+
         for (name, answer) in &mut self.etcd.members {
             if let (Answer::Silent(why), Some(Answer::Silent(more))) =
                 (answer, other.etcd.members.get(name))
@@ -56,15 +60,15 @@ pub async fn etcd(members: &Members<impl Transport>, deadline: Duration) -> Clus
 
 /// Like [`etcd`], and also returns the members' URLs.
 pub async fn survey(members: &Members<impl Transport>, deadline: Duration) -> Survey {
-    let answers = each(
-        members,
-        |client| async move { status(&client, deadline).await },
-    )
-    .await;
-    let (mut etcd, mut listed) = (
-        unlisted(answers, "no member responds".to_owned()),
-        Vec::new(),
-    );
+    let query = |client| async move { status_reply(&client, deadline).await };
+    let replies = each(members, query).await;
+    let has_certificate_failure = replies.values().any(|reply| reply.is_certificate_failure);
+    let answers = replies
+        .into_iter()
+        .map(|(name, reply)| (name, reply.answer));
+
+    let mut etcd = unlisted(answers.collect(), "no member responds".to_owned());
+    let mut listed = Vec::new();
     for client in healthy(members, &etcd.members).into_iter().take(2) {
         match call::<Membership>(&client, Call::Membership, deadline).await {
             Ok((members, alarms)) => {
@@ -76,7 +80,11 @@ pub async fn survey(members: &Members<impl Transport>, deadline: Duration) -> Su
         }
     }
     confirm_lag(members, &mut etcd, deadline).await;
-    Survey { etcd, listed }
+    Survey {
+        etcd,
+        listed,
+        has_certificate_failure,
+    }
 }
 
 fn unlisted(members: BTreeMap<MemberName, Answer>, why: String) -> ClusterState {

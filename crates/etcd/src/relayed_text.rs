@@ -13,6 +13,6 @@ pub(crate) fn is_open_read(refusal: &str) -> bool {
 }
 
 /// Returns whether the message of a failed call reports that either side rejected a certificate.
-pub fn is_certificate_failure(message: &str) -> bool {
+pub(crate) fn is_certificate_failure(message: &str) -> bool {
     message.contains(UNTRUSTED_SERVER) || message.contains(REJECTED_CLIENT)
 }

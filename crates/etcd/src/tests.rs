@@ -544,8 +544,7 @@ async fn mutual_tls_works(release: Release) {
         ..ours.clone()
     });
     for (etcd, flag) in [(wrong_ca, "--cacert"), (no_cert, "--cert")] {
-        let error = etcd.put(b"a", b"c", None, D).await.unwrap_err();
-        assert!(error.to_string().contains(flag), "{error:?}");
+        assert_certificate_failure(etcd, flag).await;
     }
     let error = with(&Tls {
         ca: theirs.ca,
@@ -684,4 +683,12 @@ fn prefix_range_ends_at_the_next_prefix() {
     );
     assert_eq!(Keys::Prefix(b"\xff").bounds(), (b"\xff".to_vec(), vec![0]));
     assert_eq!(Keys::Prefix(b"").bounds(), (vec![0], vec![0]));
+}
+
+async fn assert_certificate_failure(etcd: Client, advised_flag: &str) {
+    let error = etcd.put(b"a", b"c", None, D).await.unwrap_err();
+    assert!(error.to_string().contains(advised_flag), "{error:?}");
+
+    let survey = observe::survey(&[("member".into(), etcd)], D).await;
+    assert!(survey.has_certificate_failure, "{survey:?}");
 }

@@ -9,7 +9,7 @@ use druid_upgrade::etcd::version::Version;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
-use super::{Client, Compactions, Endpoint, Error, HashKv, Kind, Member};
+use super::{Client, Compactions, Endpoint, Error, HashKv, Kind, Member, relayed_text};
 
 /// The key that probe writes go to. Kubernetes does not use it.
 pub const PROBE_KEY: &str = "druid.gardener.cloud/probe";
@@ -34,7 +34,7 @@ pub trait Transport: Clone + Send + Sync + 'static {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Reply {
-    Status(Answer),
+    Status(StatusReply),
     Membership(Membership),
     Probe(Probe),
     Revision(i64),
@@ -43,6 +43,48 @@ pub enum Reply {
     Compactions(Option<Compactions>),
     Count(Option<u64>),
     Done(()),
+}
+
+/// The result of [`Call::Status`]. A relayed reply has only the answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Answer", into = "Answer")]
+pub struct StatusReply {
+    pub answer: Answer,
+    /// Whether the member is silent because either side rejected a certificate.
+    pub is_certificate_failure: bool,
+}
+
+impl StatusReply {
+    fn failed(error: &Error, hint: &str) -> Self {
+        Self {
+            answer: Answer::Silent(format!("{error}{hint}")),
+            is_certificate_failure: error.is_certificate_failure(),
+        }
+    }
+
+    fn connected(answer: Answer) -> Self {
+        Self {
+            answer,
+            is_certificate_failure: false,
+        }
+    }
+}
+
+impl From<Answer> for StatusReply {
+    fn from(relayed: Answer) -> Self {
+        let is_certificate_failure =
+            matches!(&relayed, Answer::Silent(why) if relayed_text::is_certificate_failure(why));
+        Self {
+            answer: relayed,
+            is_certificate_failure,
+        }
+    }
+}
+
+impl From<StatusReply> for Answer {
+    fn from(reply: StatusReply) -> Self {
+        reply.answer
+    }
 }
 
 /// The member list and the alarms.
@@ -73,7 +115,7 @@ macro_rules! from_reply {
 }
 
 from_reply!(
-    Status(Answer),
+    Status(StatusReply),
     Membership(Membership),
     Probe(Probe),
     Revision(i64),
@@ -83,6 +125,12 @@ from_reply!(
     Count(Option<u64>),
     Done(())
 );
+
+impl FromReply for Answer {
+    fn from_reply(reply: Reply) -> Option<Self> {
+        StatusReply::from_reply(reply).map(Self::from)
+    }
+}
 
 /// Makes a call and returns the payload of its reply.
 pub async fn call<R: FromReply>(
@@ -100,8 +148,12 @@ pub async fn call<R: FromReply>(
 
 /// The member's status, or why there is none.
 pub async fn status(member: &impl Transport, deadline: Duration) -> Answer {
-    let answer = call(member, Call::Status, deadline).await;
-    answer.unwrap_or_else(|error| Answer::Silent(error.to_string()))
+    status_reply(member, deadline).await.answer
+}
+
+pub(crate) async fn status_reply(member: &impl Transport, deadline: Duration) -> StatusReply {
+    let reply = call(member, Call::Status, deadline).await;
+    reply.unwrap_or_else(|error| StatusReply::failed(&error, ""))
 }
 
 impl Transport for Client {
@@ -151,7 +203,7 @@ async fn execute(client: &Client, call: Call, deadline: Duration) -> Result<Repl
     })
 }
 
-async fn full_status(client: &Client, deadline: Duration) -> Answer {
+async fn full_status(client: &Client, deadline: Duration) -> StatusReply {
     let (status, versions, ready, quota) = tokio::join!(
         client.status(deadline),
         client.http().version(deadline),
@@ -160,18 +212,18 @@ async fn full_status(client: &Client, deadline: Duration) -> Answer {
     );
     let (status, versions) = match (status, versions) {
         (Ok(status), Ok(versions)) => (status, versions),
-        (Ok(_), Err(error)) => return Answer::Silent(format!("{error}{}", http_hint(&error))),
+        (Ok(_), Err(error)) => return StatusReply::failed(&error, http_hint(&error)),
         // HTTP/2 usually reports a rejected client certificate as a closed connection.
         (Err(_), Err(error)) if matches!(error.kind, Kind::Tls(_)) => {
-            return Answer::Silent(error.to_string());
+            return StatusReply::failed(&error, "");
         }
-        (Err(error), _) => return Answer::Silent(error.to_string()),
+        (Err(error), _) => return StatusReply::failed(&error, ""),
     };
     let version: Version = match status.version.parse() {
         Ok(version) => version,
-        Err(error) => return Answer::Silent(error.to_string()),
+        Err(error) => return StatusReply::connected(Answer::Silent(error.to_string())),
     };
-    Answer::Status(Status {
+    StatusReply::connected(Answer::Status(Status {
         id: status.id,
         version,
         cluster_version: versions.cluster,
@@ -188,7 +240,7 @@ async fn full_status(client: &Client, deadline: Duration) -> Answer {
         learner: status.learner,
         ready: ready.unwrap_or_else(|error| Err(error.to_string())),
         errors: status.errors,
-    })
+    }))
 }
 
 /// Returns a hint for a member that serves gRPC but not HTTP on its client URL.

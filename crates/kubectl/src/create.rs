@@ -150,7 +150,8 @@ async fn operator_releases(cluster: &Cluster, namespace: &str) -> Result<Release
     let data = found.map_err(request_failed)?.data.unwrap_or_default();
 
     let file = data.get(&key).ok_or(ImagesUnknown::NotInConfigMap)?;
-    let file = text::kubernetes_yaml(file).map_err(ImagesUnknown::InvalidYaml)?;
+    let file = text::kubernetes_yaml(file)
+        .map_err(|error| ImagesUnknown::InvalidYaml(error.to_string()))?;
     read_releases(Some(&file))
 }
 

@@ -36,7 +36,7 @@ pub(super) enum KubectlError {
     )]
     NoOperatorConfig(String),
     #[error("the operator's configuration is not valid YAML: {0}")]
-    OperatorConfigNoYaml(String),
+    OperatorConfigNoYaml(druid_common::text::YamlError),
     #[error(transparent)]
     OperatorConfig(#[from] druid_operator_core::ConfigErrors),
     #[error("{}: {source}", path.display())]

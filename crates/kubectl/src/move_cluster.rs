@@ -154,7 +154,7 @@ impl Side {
             let invalid =
                 |why: String| Refusal::InvalidSpec(format!("--patch {}: {why}", path.display()));
             let text = druid_common::text::read(path).map_err(|it| invalid(it.to_string()))?;
-            let patch = druid_common::text::yaml(&text).map_err(invalid)?;
+            let patch = druid_common::text::yaml(&text).map_err(|it| invalid(it.to_string()))?;
             target = patched(&target, &patch).map_err(|it| invalid(it.to_string()))?;
         }
         for (secret, host) in move_cluster::check(source, &target, apart)? {

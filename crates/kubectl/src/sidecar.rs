@@ -100,7 +100,9 @@ impl Cluster {
                 answers
                     .await
                     .map_err(|error| error.to_string())
-                    .and_then(|(status, body)| parse_answer(status, &body))
+                    .and_then(|(status, body)| {
+                        parse_answer(status, &body).map_err(|error| error.to_string())
+                    })
             };
             (MemberName(spec.member(at)), request.await)
         });

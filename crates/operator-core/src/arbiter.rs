@@ -42,7 +42,7 @@ pub use claim::Claim;
 pub use grants::{Grants, update_keeps_grant};
 pub use table::Activity;
 
-/// Starts the status message of an update that other work blocks. The rollout reads it from `status.lastOperation`.
+/// Starts the status message of an update that other work blocks. Released plugins match it in `status.lastOperation`.
 pub const UPDATE_WAITS: &str = "the rolling update waits";
 
 /// The permission to run an activity. Only the [`Arbiter`] creates one.

@@ -203,6 +203,7 @@ impl Channel {
         Ok(HttpResponse {
             status: StatusCode::from_u16(reply.status).map_err(|it| self.failed(&it))?,
             content_type: None,
+            error_code: reply.code,
             body: reply.body.into(),
         })
     }

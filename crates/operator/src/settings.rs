@@ -33,7 +33,7 @@ pub(super) enum SettingsError {
     Yaml {
         what: &'static str,
         path: PathBuf,
-        why: String,
+        why: druid_common::text::YamlError,
     },
     #[error(transparent)]
     Config(#[from] ConfigErrors),

@@ -74,7 +74,10 @@ pub(super) async fn open(args: &Args, ui: Arc<Ui>) -> Result<Option<Seed>, Sourc
         location,
         listing,
         ui,
-        begin: args.base.clone().map_or(BaseChoice::Newest, BaseChoice::At),
+        base_choice: args
+            .base
+            .clone()
+            .map_or(BaseChoice::Newest, BaseChoice::Named),
         loss: if args.accept_loss {
             Loss::Accepted
         } else {

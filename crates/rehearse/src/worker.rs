@@ -274,7 +274,7 @@ impl Platform for Processes {
             Act::ForceRaftSnapshot => {
                 let saved = repair(&Repair::RaftSnapshot, &self.clients).await;
                 self.forced_snapshots.count(saved.is_ok());
-                saved.map_err(WorkerError::Act)?;
+                saved.map_err(|error| WorkerError::Act(error.to_string()))?;
             }
             Act::TakeSnapshot(_)
             | Act::VerifySnapshot(_)
@@ -291,7 +291,7 @@ impl Processes {
     fn member_files(&self) -> BTreeMap<MemberName, Answered<MemberFiles>> {
         let read = |(name, path): (&MemberName, &PathBuf)| {
             let dir = DataDir::new(path).map_err(|it| it.to_string());
-            let files = dir.and_then(|it| it.member_files());
+            let files = dir.and_then(|dir| dir.member_files().map_err(|error| error.to_string()));
             (
                 name.clone(),
                 files.map_or_else(Answered::Unknown, Answered::Known),

@@ -166,7 +166,7 @@ pub enum AuthProgress {
 }
 
 impl AuthReport {
-    pub fn of(annotations: &BTreeMap<String, String>) -> Option<Self> {
+    pub fn from_annotations(annotations: &BTreeMap<String, String>) -> Option<Self> {
         serde_json::from_str(annotations.get(REPORT)?).ok()
     }
 

@@ -6,13 +6,13 @@ use std::fmt;
 
 use druid_api::Time;
 use druid_backup_core::point::Point;
-use druid_backup_core::timeline::{Reason, Standing, TimelineId};
+use druid_backup_core::timeline::{Reason, TimelineId, TimelineStatus};
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// The annotation that contains the [`Standing`] while the member is the leader.
+/// The annotation that contains the [`TimelineStatus`] while the member is the leader.
 pub const STANDING: &str = "druid.gardener.cloud/timeline";
 /// The annotation that contains the member's last [`RestoreReport`].
 pub const RESTORE: &str = "druid.gardener.cloud/restored";
@@ -87,12 +87,12 @@ impl fmt::Display for RestoreReport {
 }
 
 /// Reads the standing from the annotations of a Lease.
-pub fn standing(annotations: &BTreeMap<String, String>) -> Option<Standing> {
+pub fn standing(annotations: &BTreeMap<String, String>) -> Option<TimelineStatus> {
     serde_json::from_str(annotations.get(STANDING)?).ok()
 }
 
 /// Returns the patch that publishes the leader's standing. `None` withdraws it.
-pub fn standing_patch(standing: Option<&Standing>) -> Value {
+pub fn standing_patch(standing: Option<&TimelineStatus>) -> Value {
     let value = standing.map(|it| json!(it).to_string());
     json!({"metadata": {"annotations": {STANDING: value}}})
 }

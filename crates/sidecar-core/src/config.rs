@@ -229,7 +229,7 @@ impl MountedConfig {
                 || name == member
                 || listed
                     .iter()
-                    .any(|it| it.is(name, std::slice::from_ref(url)))
+                    .any(|it| it.is_member(name, std::slice::from_ref(url)))
         };
         self.founders
             .iter()
@@ -245,7 +245,7 @@ impl MountedConfig {
             if !self
                 .founders
                 .iter()
-                .any(|(name, url)| member.is(name, std::slice::from_ref(url)))
+                .any(|(name, url)| member.is_member(name, std::slice::from_ref(url)))
             {
                 entries.extend(
                     member
@@ -296,7 +296,8 @@ fn joined_members<'a>(
     peer_urls: &[String],
     seen: &'a PeerState,
 ) -> Option<&'a [Listed]> {
-    let joins = |it: &Listed| it.learner || (it.name.0.is_empty() && it.is(member, peer_urls));
+    let joins =
+        |it: &Listed| it.learner || (it.name.0.is_empty() && it.is_member(member, peer_urls));
     match seen {
         PeerState::List(listed) if listed.len() > 1 && listed.iter().any(joins) => Some(listed),
         PeerState::List(_) | PeerState::Silent => None,

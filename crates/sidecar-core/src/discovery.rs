@@ -11,7 +11,7 @@ use druid_upgrade::etcd::member::MemberId;
 use serde_json::Value;
 
 use super::fence::unfollowed_order;
-use super::initialize::{Cluster, LeaseInstruction, StartInputs};
+use super::initialize::{LeaseInstruction, MembershipStatus, StartInputs};
 use super::lease::LeaseState;
 use super::membership::Listed;
 use super::recovery::{InstructionAction, Order};
@@ -94,7 +94,7 @@ impl Search {
         leased: LastRun,
     ) -> Self {
         let (member, cluster) = owner.unzip();
-        let memory = inputs.memory.as_ref();
+        let memory = inputs.order_record.as_ref();
         if inputs.instruction.is_pending_join(memory) {
             return Self {
                 cluster: None,
@@ -146,15 +146,20 @@ impl Response {
     /// Corrects a member's status in the list by the IDs in its data.
     pub fn status_of_data(
         &self,
-        status: Cluster,
+        status: MembershipStatus,
         (member, cluster): (MemberId, ClusterId),
-    ) -> Cluster {
+    ) -> MembershipStatus {
         match (status, cluster == self.cluster) {
-            (Cluster::NotListed, false) => Cluster::OtherCluster,
-            (Cluster::Listed | Cluster::Added | Cluster::Elsewhere, false) => Cluster::OtherData,
+            (MembershipStatus::NotListed, false) => MembershipStatus::OtherCluster,
+            (
+                MembershipStatus::Listed | MembershipStatus::Added | MembershipStatus::Elsewhere,
+                false,
+            ) => MembershipStatus::OtherData,
             // The cluster has removed this ID, so the volume predates a rejoin.
-            (Cluster::OtherData, true) if self.members.iter().all(|it| it.id != member) => {
-                Cluster::SetBack
+            (MembershipStatus::OtherData, true)
+                if self.members.iter().all(|it| it.id != member) =>
+            {
+                MembershipStatus::SetBack
             }
             (_, _) => status,
         }

@@ -6,7 +6,7 @@
 
 use serde_json::Value;
 
-use super::recovery::{Instruction, Order, OrderProgress, Report};
+use super::recovery::{Instruction, Order, OrderProgress, OrderReport};
 
 /// The file that makes `start-etcd` stop etcd, relative to the data directory. Unlike `POST /stop`, it depends on
 /// neither DNS nor certificates.
@@ -14,9 +14,10 @@ pub const MARKER: &str = "member/fenced";
 
 /// Returns the order in a member Lease unless it is reported as done. A sidecar reports that before etcd starts.
 pub fn unfollowed_order(lease: &Value) -> Option<Order> {
-    let instruction = Instruction::of(lease).ok()??;
-    let is_done = Report::of(lease)
-        .is_some_and(|report| report.answers(&instruction) && report.course == OrderProgress::Done);
+    let instruction = Instruction::from_lease(lease).ok()??;
+    let is_done = OrderReport::from_lease(lease).is_some_and(|report| {
+        report.answers(&instruction) && report.progress == OrderProgress::Done
+    });
 
     if is_done {
         None

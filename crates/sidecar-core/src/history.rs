@@ -34,17 +34,17 @@ pub struct History {
 pub enum PeerAnswer {
     History(History),
     /// The sidecar does not support the route, is not trusted, or is this sidecar itself.
-    CannotSay,
+    Unsupported,
     /// The request failed, for the given reason.
-    Nothing(String),
+    Failed(String),
 }
 
 /// Parses a response. etcd-backup-restore and older versions return 404.
 pub fn parse_peer_answer(status: u16, body: &[u8]) -> PeerAnswer {
     match (status, serde_json::from_slice(body)) {
         (200, Ok(history)) => PeerAnswer::History(history),
-        (404, _) => PeerAnswer::CannotSay,
-        (_, _) => PeerAnswer::Nothing(format!("its sidecar returned HTTP {status}")),
+        (404, _) => PeerAnswer::Unsupported,
+        (_, _) => PeerAnswer::Failed(format!("its sidecar returned HTTP {status}")),
     }
 }
 
@@ -103,8 +103,8 @@ fn has_run<'a>(
     let history = match answer {
         PeerAnswer::History(history) if history.member == *member => history,
         // Another member has responded, or the sidecar cannot provide the history. The Lease alone decides.
-        PeerAnswer::History(_) | PeerAnswer::CannotSay => return Ok(false),
-        PeerAnswer::Nothing(why) => return Err(UnknownHistory::RequestFailed(why)),
+        PeerAnswer::History(_) | PeerAnswer::Unsupported => return Ok(false),
+        PeerAnswer::Failed(why) => return Err(UnknownHistory::RequestFailed(why)),
     };
 
     if !history.ran && history.cluster != new_cluster.to_string() {
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn history_combines_the_sidecar_response_and_the_lease() {
-        let silent = || PeerAnswer::Nothing("refused".to_owned());
+        let silent = || PeerAnswer::Failed("refused".to_owned());
         let unread = || RunHistory::Unknown("503".to_owned());
         let unknown = |why: &str| PeerHistory::Unknown("b".into(), why.to_owned());
         let ran = || PeerHistory::Ran("b".into());
@@ -160,17 +160,17 @@ mod tests {
                 PeerHistory::NeverRan,
             ),
             (
-                PeerAnswer::CannotSay,
+                PeerAnswer::Unsupported,
                 RunHistory::Never,
                 PeerHistory::NeverRan,
             ),
             (
-                PeerAnswer::CannotSay,
+                PeerAnswer::Unsupported,
                 RunHistory::NotKept,
                 PeerHistory::NeverRan,
             ),
-            (PeerAnswer::CannotSay, RunHistory::Before, ran()),
-            (PeerAnswer::CannotSay, unread(), unknown("503")),
+            (PeerAnswer::Unsupported, RunHistory::Before, ran()),
+            (PeerAnswer::Unsupported, unread(), unknown("503")),
             (silent(), RunHistory::Before, ran()),
             (silent(), RunHistory::Never, unknown("refused")),
             (silent(), RunHistory::NotKept, unknown("refused")),
@@ -191,11 +191,11 @@ mod tests {
         assert_eq!(parse_peer_answer(200, &text), PeerAnswer::History(history));
         assert_eq!(
             parse_peer_answer(404, b"404 page not found"),
-            PeerAnswer::CannotSay
+            PeerAnswer::Unsupported
         );
         for (status, body) in [(200, "<html>"), (500, ""), (503, "{}")] {
             let found = parse_peer_answer(status, body.as_bytes());
-            assert!(matches!(found, PeerAnswer::Nothing(_)), "{status} {body}");
+            assert!(matches!(found, PeerAnswer::Failed(_)), "{status} {body}");
         }
     }
 
@@ -204,12 +204,12 @@ mod tests {
         let all = [
             (
                 "a".into(),
-                (PeerAnswer::Nothing(String::new()), RunHistory::Never),
+                (PeerAnswer::Failed(String::new()), RunHistory::Never),
             ),
             ("b".into(), (response("b", "ab", true), RunHistory::Never)),
             (
                 "c".into(),
-                (PeerAnswer::Nothing(String::new()), RunHistory::Never),
+                (PeerAnswer::Failed(String::new()), RunHistory::Never),
             ),
         ];
         let found = others(&all.into(), OURS);

@@ -61,10 +61,11 @@ mod orders;
 mod rule;
 mod volume;
 
-pub use super::membership::Cluster;
+pub use super::membership::MembershipStatus;
 pub use decision::{Action, Decision, Refusal, Wait};
 pub use inputs::{
-    Data, LeaseInstruction, Mode, OnDemand, Origin, Probe, StartInputs, Store, Volume,
+    LeaseInstruction, LocalData, OnDemand, Origin, Probe, StartInputs, StoreState, ValidationMode,
+    VolumeOwner,
 };
 use rule::Rule;
 

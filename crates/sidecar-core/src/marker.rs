@@ -4,7 +4,7 @@
 //! etcd-wrapper writes the marker when the signal arrives. `start-etcd` writes it only after an etcd that had been
 //! ready has exited because of the signal, since an interrupted shutdown is not clean.
 
-use super::initialize::Mode;
+use super::initialize::ValidationMode;
 
 /// The signals that shut etcd down gracefully.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,24 +26,24 @@ impl Signal {
 }
 
 /// Returns the validation mode for the marker's content. `None` means that the marker does not exist.
-pub fn mode(content: Option<&str>) -> Mode {
+pub fn mode(content: Option<&str>) -> ValidationMode {
     match content.map(str::trim) {
-        Some("terminated" | "interrupt") => Mode::Sanity,
-        Some(_) | None => Mode::Full,
+        Some("terminated" | "interrupt") => ValidationMode::Sanity,
+        Some(_) | None => ValidationMode::Full,
     }
 }
 
 /// Returns the value of the `mode` parameter of `/initialization/start`.
-pub fn word(mode: Mode) -> &'static str {
+pub fn mode_parameter(mode: ValidationMode) -> &'static str {
     match mode {
-        Mode::Sanity => "sanity",
-        Mode::Full => "full",
+        ValidationMode::Sanity => "sanity",
+        ValidationMode::Full => "full",
     }
 }
 
 /// The exit status of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum EtcdExit {
     Code(i32),
     Signal(i32),
 }
@@ -62,10 +62,10 @@ pub struct ExitRecord {
 const GRACEFUL_SIGNALS: [i32; 2] = [2, 15];
 
 /// Classifies an exit. `stop_request` is the signal that requested the shutdown, and `was_ready` whether etcd was ever ready.
-pub fn exit_record(exit: End, stop_request: Option<Signal>, was_ready: bool) -> ExitRecord {
+pub fn exit_record(exit: EtcdExit, stop_request: Option<Signal>, was_ready: bool) -> ExitRecord {
     let is_graceful = match exit {
-        End::Code(code) => code == 0,
-        End::Signal(signal) => GRACEFUL_SIGNALS.contains(&signal),
+        EtcdExit::Code(code) => code == 0,
+        EtcdExit::Signal(signal) => GRACEFUL_SIGNALS.contains(&signal),
     };
 
     match stop_request {
@@ -81,13 +81,13 @@ pub fn exit_record(exit: End, stop_request: Option<Signal>, was_ready: bool) -> 
     }
 }
 
-fn failure_code(exit: End) -> u8 {
+fn failure_code(exit: EtcdExit) -> u8 {
     let code = match exit {
         // An exit that was not requested is a failure, even with code 0.
-        End::Code(0) => 1,
-        End::Code(code) => code,
+        EtcdExit::Code(0) => 1,
+        EtcdExit::Code(code) => code,
         // Shells and container runtimes report a signal in the same way.
-        End::Signal(signal) => signal.saturating_add(128),
+        EtcdExit::Signal(signal) => signal.saturating_add(128),
     };
     u8::try_from(code).unwrap_or(1)
 }
@@ -98,33 +98,39 @@ mod tests {
 
     #[test]
     fn only_a_valid_marker_selects_sanity_mode() {
-        assert_eq!(mode(Some("terminated")), Mode::Sanity);
-        assert_eq!(mode(Some("interrupt\n")), Mode::Sanity);
+        assert_eq!(mode(Some("terminated")), ValidationMode::Sanity);
+        assert_eq!(mode(Some("interrupt\n")), ValidationMode::Sanity);
         for other in [None, Some(""), Some("killed"), Some("Terminated")] {
-            assert_eq!(mode(other), Mode::Full, "{other:?}");
+            assert_eq!(mode(other), ValidationMode::Full, "{other:?}");
         }
-        assert_eq!([word(Mode::Sanity), word(Mode::Full)], ["sanity", "full"]);
+        assert_eq!(
+            [
+                mode_parameter(ValidationMode::Sanity),
+                mode_parameter(ValidationMode::Full)
+            ],
+            ["sanity", "full"]
+        );
     }
 
     #[test]
     fn marker_requires_a_clean_shutdown_of_a_ready_etcd() {
         let term = Some(Signal::Terminate);
         for (end, asked, ready, marker, code) in [
-            (End::Signal(15), term, true, term, 0),
+            (EtcdExit::Signal(15), term, true, term, 0),
             (
-                End::Code(0),
+                EtcdExit::Code(0),
                 Some(Signal::Interrupt),
                 true,
                 Some(Signal::Interrupt),
                 0,
             ),
-            (End::Signal(15), term, false, None, 0),
-            (End::Signal(9), term, true, None, 137),
-            (End::Code(2), term, true, None, 2),
-            (End::Code(0), None, true, None, 1),
-            (End::Code(1), None, false, None, 1),
-            (End::Code(300), None, true, None, 1),
-            (End::Signal(15), None, true, None, 143),
+            (EtcdExit::Signal(15), term, false, None, 0),
+            (EtcdExit::Signal(9), term, true, None, 137),
+            (EtcdExit::Code(2), term, true, None, 2),
+            (EtcdExit::Code(0), None, true, None, 1),
+            (EtcdExit::Code(1), None, false, None, 1),
+            (EtcdExit::Code(300), None, true, None, 1),
+            (EtcdExit::Signal(15), None, true, None, 143),
         ] {
             let expected = ExitRecord { marker, code };
             assert_eq!(

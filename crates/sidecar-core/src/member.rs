@@ -36,11 +36,7 @@ pub enum AnswerError {
 
 /// Parses a `/member` response, which may have been proxied by the API server. The body is a JSON [`ClusterState`] with
 /// one member.
-pub fn parse_answer(status: u16, body: &[u8]) -> Result<MemberAnswer, String> {
-    parse(status, body).map_err(|error| error.to_string())
-}
-
-fn parse(status: u16, body: &[u8]) -> Result<MemberAnswer, AnswerError> {
+pub fn parse_answer(status: u16, body: &[u8]) -> Result<MemberAnswer, AnswerError> {
     if status == 200 {
         let etcd: ClusterState = serde_json::from_slice(body)?;
         let mut members = etcd.members.into_values();
@@ -151,7 +147,11 @@ mod tests {
 
     #[test]
     fn sidecar_error_is_not_an_unresponsive_member() {
-        let of = |status, body: &str| parse(status, body.as_bytes()).unwrap_err().to_string();
+        let of = |status, body: &str| {
+            parse_answer(status, body.as_bytes())
+                .unwrap_err()
+                .to_string()
+        };
         let forbidden = json!({ "kind": "Status", "message": "pods \"main-0\" is forbidden" });
         assert_eq!(
             of(403, &forbidden.to_string()),

@@ -8,7 +8,7 @@ use druid_upgrade::etcd::member::{MemberId, MemberName};
 
 /// This member's status in the member list of the running cluster. The variant names appear in the sidecar's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cluster {
+pub enum MembershipStatus {
     /// The member list has not been requested yet.
     NotYet,
     /// The member is listed and has run.
@@ -55,7 +55,7 @@ pub enum PeerState {
 impl Listed {
     /// Returns whether this entry is the given member. An entry without a name is matched by peer URL, ignoring the
     /// scheme, because TLS may have been enabled since the member was added.
-    pub fn is(&self, name: &MemberName, peer_urls: &[String]) -> bool {
+    pub fn is_member(&self, name: &MemberName, peer_urls: &[String]) -> bool {
         if self.name.0.is_empty() {
             peer_urls.iter().any(|it| self.peer_url_at(it).is_some())
         } else {
@@ -74,7 +74,7 @@ impl Listed {
     }
 
     /// Returns whether the entry has exactly these peer URLs.
-    pub fn is_at(&self, peer_urls: &[String]) -> bool {
+    pub fn has_peer_urls(&self, peer_urls: &[String]) -> bool {
         let sorted = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<_>>();
         sorted(&self.peer_urls) == sorted(peer_urls)
     }
@@ -93,30 +93,33 @@ pub fn member_status(
     peer_urls: &[String],
     is_name_taken: bool,
     id_in_data: Option<MemberId>,
-) -> Cluster {
+) -> MembershipStatus {
     let PeerState::List(members) = peers else {
-        return Cluster::Silent;
+        return MembershipStatus::Silent;
     };
     if is_name_taken {
-        return Cluster::Taken;
+        return MembershipStatus::Taken;
     }
 
-    let Some(entry) = members.iter().find(|member| member.is(name, peer_urls)) else {
-        return Cluster::NotListed;
+    let Some(entry) = members
+        .iter()
+        .find(|member| member.is_member(name, peer_urls))
+    else {
+        return MembershipStatus::NotListed;
     };
     if id_in_data.is_some_and(|id| id != entry.id) {
-        return Cluster::OtherData;
+        return MembershipStatus::OtherData;
     }
-    if entry.learner && !entry.is_at(peer_urls) {
-        return Cluster::Elsewhere;
+    if entry.learner && !entry.has_peer_urls(peer_urls) {
+        return MembershipStatus::Elsewhere;
     }
 
     // The name does not show whether the member has run: an initial member that starts late is already listed by name.
     let has_run = !entry.client_urls.is_empty();
     if has_run {
-        Cluster::Listed
+        MembershipStatus::Listed
     } else {
-        Cluster::Added
+        MembershipStatus::Added
     }
 }
 
@@ -150,29 +153,29 @@ mod tests {
             )
         };
         let a = listed("a", "http://a:2380", true);
-        assert_eq!(of(std::slice::from_ref(&a)), Cluster::NotListed);
+        assert_eq!(of(std::slice::from_ref(&a)), MembershipStatus::NotListed);
         assert_eq!(
             of(&[a.clone(), listed("c", "http://old:1", true)]),
-            Cluster::Listed
+            MembershipStatus::Listed
         );
         assert_eq!(
             of(&[a.clone(), listed("c", "http://c:2380", false)]),
-            Cluster::Added
+            MembershipStatus::Added
         );
         assert_eq!(
             of(&[a.clone(), listed("", "http://c:2380", false)]),
-            Cluster::Added
+            MembershipStatus::Added
         );
         let all = PeerState::List(vec![a.clone()]);
         let as_a = |answers, data| member_status(&all, &"a".into(), &own, answers, data);
-        assert_eq!(as_a(true, None), Cluster::Taken);
-        assert_eq!(as_a(false, Some(MemberId(1))), Cluster::Listed);
-        assert_eq!(as_a(false, Some(MemberId(2))), Cluster::OtherData);
+        assert_eq!(as_a(true, None), MembershipStatus::Taken);
+        assert_eq!(as_a(false, Some(MemberId(1))), MembershipStatus::Listed);
+        assert_eq!(as_a(false, Some(MemberId(2))), MembershipStatus::OtherData);
         // Peer TLS has been enabled or disabled since the member was added.
         for (name, learner, expected) in [
-            ("", true, Cluster::Elsewhere),
-            ("c", true, Cluster::Elsewhere),
-            ("c", false, Cluster::Listed),
+            ("", true, MembershipStatus::Elsewhere),
+            ("c", true, MembershipStatus::Elsewhere),
+            ("c", false, MembershipStatus::Listed),
         ] {
             let moved = Listed {
                 learner,
@@ -183,7 +186,7 @@ mod tests {
         // An entry with the same URL but another name is a different member.
         assert_eq!(
             of(&[a, listed("d", "http://c:2380", true)]),
-            Cluster::NotListed
+            MembershipStatus::NotListed
         );
     }
 }

@@ -1,14 +1,14 @@
 //! The protocol between the operator and the sidecars during a recovery from quorum loss or a restore task.
 //!
 //! The operator writes an [`Instruction`] to an annotation of the member Lease. The sidecar follows it before etcd
-//! starts, and writes a [`Report`] to a second annotation. Both annotations survive a restart of their writer.
+//! starts, and writes a [`OrderReport`] to a second annotation. Both annotations survive a restart of their writer.
 //!
 //! # Invariant
 //!
 //! An order takes effect once per task and volume: a pod restart does not repeat it, but a new volume does. An order that
 //! has started to create a cluster is completed, even if the operator revokes it.
 //!
-//! The invariant holds because the sidecar keeps a record ([`Memory`]) on the volume that the order changes. It records the
+//! The invariant holds because the sidecar keeps a record ([`OrderRecord`]) on the volume that the order changes. It records the
 //! start of an order that creates a cluster before it replaces any data, and the completion of an order before etcd
 //! serves. [`Instruction::follow`] compares each instruction with that record.
 
@@ -30,7 +30,7 @@ pub use seed::{Lineage, SeedOutcome, SeedPlan};
 
 /// The Lease annotation that contains the [`Instruction`].
 pub const INSTRUCTION: &str = "druid.gardener.cloud/recovery";
-/// The Lease annotation that contains the [`Report`].
+/// The Lease annotation that contains the [`OrderReport`].
 pub const REPORT: &str = "druid.gardener.cloud/recovery-report";
 
 /// What a member must do before etcd starts. The member whose order creates a cluster is the *seed*.
@@ -107,13 +107,13 @@ pub struct UnusedCopies {
 
 /// The record on a volume of the last order that changed the volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Memory {
+pub struct OrderRecord {
     /// The UID of the `EtcdOpsTask`.
     pub task: String,
     pub order: Order,
     /// Whether the order was started and is not known to be complete.
     #[serde(rename = "begun", default, skip_serializing_if = "std::ops::Not::not")]
-    pub begun: bool,
+    pub is_incomplete: bool,
 }
 
 /// How a member responds to an instruction.
@@ -126,7 +126,7 @@ pub enum InstructionAction {
     /// Start executing the order.
     Execute(Order),
     /// Complete an interrupted order, even if it has since been revoked.
-    End(Order),
+    Resume(Order),
 }
 
 /// The state of a member's data, from which the operator chooses the recovery source.
@@ -149,7 +149,7 @@ pub enum MemberData {
         revision: i64,
         /// The recovery order that produced this data, if any.
         #[serde(rename = "made", default, skip_serializing_if = "Option::is_none")]
-        recovered_by: Option<Memory>,
+        recovered_by: Option<OrderRecord>,
     },
 }
 
@@ -170,13 +170,13 @@ pub enum OrderProgress {
 
 /// A member's response to an [`Instruction`]. `task`, `order` and `revokes` identify the instruction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
+pub struct OrderReport {
     pub task: String,
     pub order: Order,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revokes: Option<Order>,
     #[serde(flatten)]
-    pub course: OrderProgress,
+    pub progress: OrderProgress,
     /// Set while a member with data holds. A sidecar that omits it does not know [`Order::Fork`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lineage: Option<Lineage>,
@@ -246,7 +246,7 @@ impl Instruction {
     ///
     /// # Errors
     /// Fails if the annotation cannot be parsed.
-    pub fn of(lease: &Value) -> Result<Option<Self>, InvalidInstruction> {
+    pub fn from_lease(lease: &Value) -> Result<Option<Self>, InvalidInstruction> {
         let text = annotation(lease, INSTRUCTION);
         text.map(Self::parse).transpose()
     }
@@ -263,7 +263,7 @@ impl Instruction {
     }
 
     /// Decides how to respond to this instruction, given the record on the volume.
-    pub fn follow(&self, record: Option<&Memory>) -> InstructionAction {
+    pub fn follow(&self, record: Option<&OrderRecord>) -> InstructionAction {
         let is_hold = self.order == Order::Hold;
 
         // The record of another task does not affect this one.
@@ -282,20 +282,20 @@ impl Instruction {
 
         // The instruction is the recorded order, or a hold that has come too late to revoke it. A completed order stands.
         // An interrupted order must be completed, because it has left the data in an unknown state.
-        if record.begun {
-            InstructionAction::End(record.order)
+        if record.is_incomplete {
+            InstructionAction::Resume(record.order)
         } else {
             InstructionAction::Done
         }
     }
 
     /// Creates a report for this instruction.
-    pub fn report(&self, course: OrderProgress) -> Report {
-        Report {
+    pub fn report(&self, progress: OrderProgress) -> OrderReport {
+        OrderReport {
             task: self.task.clone(),
             order: self.order,
             revokes: self.revokes,
-            course,
+            progress,
             lineage: None,
             outcome: None,
             disk: None,
@@ -303,21 +303,21 @@ impl Instruction {
     }
 
     /// Returns the record to write to the volume before `order` is executed.
-    pub fn begin(&self, order: Order) -> Memory {
-        Memory {
+    pub fn begin(&self, order: Order) -> OrderRecord {
+        OrderRecord {
             task: self.task.clone(),
             order,
-            begun: true,
+            is_incomplete: true,
         }
     }
 }
 
-impl Memory {
+impl OrderRecord {
     /// Marks the order as complete.
     #[must_use]
     pub fn done(self) -> Self {
         Self {
-            begun: false,
+            is_incomplete: false,
             ..self
         }
     }
@@ -347,9 +347,9 @@ impl Order {
     }
 }
 
-impl Report {
+impl OrderReport {
     /// Returns the report in a Lease, or `None` if it is missing or invalid.
-    pub fn of(lease: &Value) -> Option<Self> {
+    pub fn from_lease(lease: &Value) -> Option<Self> {
         serde_json::from_str(annotation(lease, REPORT)?).ok()
     }
 
@@ -368,8 +368,8 @@ impl Report {
     /// Returns `None` if the Lease already has the report, or if its instruction has changed or been removed. The
     /// operator would never clean up such a late report.
     pub fn patch(&self, lease: &Value) -> Option<Value> {
-        let instruction = Instruction::of(lease).ok()??;
-        let is_written = Self::of(lease).as_ref() == Some(self);
+        let instruction = Instruction::from_lease(lease).ok()??;
+        let is_written = Self::from_lease(lease).as_ref() == Some(self);
         if is_written || !self.answers(&instruction) {
             return None;
         }
@@ -382,7 +382,7 @@ impl Report {
 
 impl MemberData {
     /// Describes readable data. The data of a learner is not eligible as a recovery source.
-    pub fn data(raft_state: &RaftState, revision: i64, recovered_by: Option<Memory>) -> Self {
+    pub fn data(raft_state: &RaftState, revision: i64, recovered_by: Option<OrderRecord>) -> Self {
         if !raft_state.votes {
             let why = format!("member {} is a learner", raft_state.member);
             return Self::Broken { why };
@@ -419,13 +419,13 @@ mod tests {
         let text = instruction.to_text();
         assert_eq!(text, r#"{"task":"t","order":"Join","pod":"p"}"#);
         let lease = json!({"metadata": {"annotations": {INSTRUCTION: text}}});
-        assert_eq!(Instruction::of(&lease).unwrap(), Some(instruction));
+        assert_eq!(Instruction::from_lease(&lease).unwrap(), Some(instruction));
         for none in [json!({}), json!({"metadata": {"annotations": {"a": "b"}}})] {
-            assert_eq!(Instruction::of(&none).unwrap(), None);
+            assert_eq!(Instruction::from_lease(&none).unwrap(), None);
         }
         for bad in ["", "{}", r#"{"task":"t","order":"Erase"}"#] {
             let lease = json!({"metadata": {"annotations": {INSTRUCTION: bad}}});
-            assert!(Instruction::of(&lease).is_err(), "{bad}");
+            assert!(Instruction::from_lease(&lease).is_err(), "{bad}");
         }
         let of_a_newer_operator = r#"{"task":"t","order":"Hold","since":{"a":1}}"#;
         let instruction = Instruction::parse(of_a_newer_operator).unwrap();
@@ -443,7 +443,7 @@ mod tests {
             recovered_by: Some(instruction.begin(Order::Alone).done()),
         };
         let why = "w".to_owned();
-        for course in [
+        for progress in [
             OrderProgress::Holds { data },
             OrderProgress::Holds {
                 data: MemberData::Nothing,
@@ -454,11 +454,14 @@ mod tests {
             OrderProgress::Done,
             OrderProgress::Failed { why },
         ] {
-            let report = instruction.report(course);
+            let report = instruction.report(progress);
             let lease = Instruction::patch(Some(&instruction), None);
-            assert_eq!(Report::of(&report.patch(&lease).unwrap()), Some(report));
+            assert_eq!(
+                OrderReport::from_lease(&report.patch(&lease).unwrap()),
+                Some(report)
+            );
         }
-        assert_eq!(Report::of(&json!({})), None);
+        assert_eq!(OrderReport::from_lease(&json!({})), None);
     }
 
     #[test]
@@ -499,7 +502,7 @@ mod tests {
             );
             assert_eq!(
                 instruction.follow(Some(&instruction.begin(order))),
-                InstructionAction::End(order)
+                InstructionAction::Resume(order)
             );
             assert_eq!(
                 instruction.follow(Some(&done(order))),
@@ -533,7 +536,10 @@ mod tests {
             let revoking = Instruction::revoking("t", order, None);
             let begun = revoking.begin(order);
             assert_eq!(revoking.follow(None), InstructionAction::Hold);
-            assert_eq!(revoking.follow(Some(&begun)), InstructionAction::End(order));
+            assert_eq!(
+                revoking.follow(Some(&begun)),
+                InstructionAction::Resume(order)
+            );
             assert_eq!(
                 revoking.follow(Some(&begun.done())),
                 InstructionAction::Done
@@ -551,11 +557,11 @@ mod tests {
     #[test]
     fn volume_record_of_an_older_version_is_readable() {
         let record = Instruction::new("t", Order::Restore).begin(Order::Restore);
-        assert_eq!(Memory::parse(&record.to_text()).unwrap(), record);
+        assert_eq!(OrderRecord::parse(&record.to_text()).unwrap(), record);
         let done = record.done();
         let text = r#"{"task":"t","order":"Restore","pod":"p"}"#;
-        assert_eq!(Memory::parse(text).unwrap(), done);
+        assert_eq!(OrderRecord::parse(text).unwrap(), done);
         assert_eq!(done.to_text(), r#"{"task":"t","order":"Restore"}"#);
-        assert!(Memory::parse("").is_err());
+        assert!(OrderRecord::parse("").is_err());
     }
 }

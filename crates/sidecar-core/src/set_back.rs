@@ -31,10 +31,10 @@ pub enum PeerData {
 impl PeerData {
     /// A sidecar may be old, untrusted or blocked by a network policy. A peer whose etcd runs then counts as current,
     /// because it has passed this check or does not have it. Waiting for any other peer costs no availability.
-    pub fn of(member: &MemberName, answer: &PeerAnswer, etcd_runs: bool) -> Self {
+    pub fn from_answer(member: &MemberName, answer: &PeerAnswer, etcd_runs: bool) -> Self {
         let reaches_store = match answer {
             PeerAnswer::History(history) if history.member == *member => history.reaches,
-            PeerAnswer::History(_) | PeerAnswer::CannotSay | PeerAnswer::Nothing(_) => None,
+            PeerAnswer::History(_) | PeerAnswer::Unsupported | PeerAnswer::Failed(_) => None,
         };
 
         match reaches_store {
@@ -91,7 +91,7 @@ mod tests {
         ] {
             let body = format!(r#"{{"member":"b","cluster":"1","ran":true{field}}}"#);
             let answer = parse_peer_answer(status, body.as_bytes());
-            let found = [false, true].map(|runs| PeerData::of(&"b".into(), &answer, runs));
+            let found = [false, true].map(|runs| PeerData::from_answer(&"b".into(), &answer, runs));
             assert_eq!(found, expected, "{status} {field}");
         }
     }

@@ -11,13 +11,13 @@ use druid_etcd::compare::hash_timeout;
 use druid_etcd::{hashing, observe};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::auth::service_gate;
-use druid_sidecar_core::initialize::Mode;
+use druid_sidecar_core::initialize::ValidationMode;
 use druid_sidecar_core::metrics::Gauge;
 use druid_sidecar_core::recovery::test_restore::{
     CAPACITY_ROUTE, Capacity, LATEST_ROUTE, POINT_ROUTE, RestoreTarget,
 };
 use druid_sidecar_core::relay::RESTORE_TEST_ROUTE;
-use druid_util::routes::{Access, Listener};
+use druid_util::routes::{Access, ERROR_CODE_HEADER, Listener};
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
@@ -439,7 +439,10 @@ impl Api {
         match result {
             // The member is the likely cause, so the next leader may succeed.
             Err(NoSnapshot::Failed(why)) if !self.is_leader().await => {
-                tracing::warn!(why, "snapshot request failed while the leader was lost");
+                tracing::warn!(
+                    why = why.to_string(),
+                    "snapshot request failed while the leader was lost"
+                );
                 to_response(Err(Denial::LeaderUnknown.into()))
             }
             result => to_response(result),
@@ -469,8 +472,12 @@ fn to_response(answer: Result<Value, NoSnapshot>) -> ServerResponse {
         Err(why @ NoSnapshot::Failed(_)) => {
             serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{why}\n"))
         }
-        Err(why @ NoSnapshot::Damaged(_)) => {
-            serve::text(StatusCode::UNPROCESSABLE_ENTITY, format!("{why}\n"))
+        Err(NoSnapshot::Damaged(damage)) => {
+            let mut answer = serve::text(StatusCode::UNPROCESSABLE_ENTITY, format!("{damage}\n"));
+            if let Ok(code) = HeaderValue::try_from(damage.defect().code()) {
+                answer.headers_mut().insert(ERROR_CODE_HEADER, code);
+            }
+            answer
         }
         Err(why @ (NoSnapshot::Busy | NoSnapshot::Unavailable(_))) => {
             let mut answer = serve::text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"));
@@ -497,10 +504,10 @@ fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Parses the `mode` parameter. Any value other than `sanity` selects the full validation.
-fn mode(query: &str) -> Mode {
+fn mode(query: &str) -> ValidationMode {
     match parameter(query, "mode") {
-        Some("sanity") => Mode::Sanity,
-        Some(_) | None => Mode::Full,
+        Some("sanity") => ValidationMode::Sanity,
+        Some(_) | None => ValidationMode::Full,
     }
 }
 
@@ -521,6 +528,27 @@ mod tests {
 
     use super::*;
 
+    #[tokio::test(flavor = "multi_thread")]
+    async fn empty_store_is_refused_with_a_code_and_the_text_that_released_operators_match() {
+        let root = tempfile::tempdir().unwrap();
+        let location = druid_store::location::Location {
+            store: Arc::new(druid_store::local::Local::new(root.path().to_owned())),
+            prefix: druid_backup_core::names::Prefix::parse("p").unwrap(),
+            address: String::new(),
+        };
+        let verifier = crate::verifier::Verifier::new(location, root.path().join("spool"), None);
+
+        let result = verifier
+            .restorable(RestoreTarget::default(), None, None)
+            .await;
+        let message = result.as_ref().unwrap_err().to_string();
+        assert!(message.starts_with("no snapshots found"), "{message}");
+        assert_eq!(
+            to_response(result).headers()[ERROR_CODE_HEADER],
+            "BackupEmpty"
+        );
+    }
+
     #[test]
     fn a_task_retries_a_snapshot_after_a_leader_change_or_a_timeout() {
         let is_retried =
@@ -536,9 +564,9 @@ mod tests {
 
     #[test]
     fn parameters_are_parsed_as_in_go() {
-        assert_eq!(mode("mode=sanity"), Mode::Sanity);
+        assert_eq!(mode("mode=sanity"), ValidationMode::Sanity);
         for full in ["", "mode=full", "mode=", "mode=Sanity", "x=1&mod=sanity"] {
-            assert_eq!(mode(full), Mode::Full, "{full}");
+            assert_eq!(mode(full), ValidationMode::Full, "{full}");
         }
         assert_eq!(is_final("a=b&final=true"), Ok(true));
         assert_eq!(is_final("final=0"), Ok(false));

@@ -41,7 +41,10 @@ pub enum ApiError {
         source: KubeconfigError,
     },
     #[error("{}: invalid YAML: {why}", path.display())]
-    Yaml { path: PathBuf, why: String },
+    Yaml {
+        path: PathBuf,
+        why: druid_common::text::YamlError,
+    },
     #[error("Lease {namespace}/{name} does not exist; the operator must create it")]
     NoLease { namespace: String, name: String },
     #[error("Lease {0} was modified concurrently")]

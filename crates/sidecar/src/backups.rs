@@ -9,7 +9,7 @@ use druid_backup_core::timeline::{SelectError, TimelineSelector};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::continuity::{self, LocalHistory, TaskHold};
-use druid_sidecar_core::initialize::Store;
+use druid_sidecar_core::initialize::StoreState;
 use druid_store::location::Location;
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -53,15 +53,15 @@ pub(crate) struct StoreBackups {
 
 impl StoreBackups {
     /// Lists the store and returns its latest revision.
-    pub(crate) async fn newest(&self) -> Store {
+    pub(crate) async fn newest(&self) -> StoreState {
         let skipped_up_to = self.restorer.dir.left_in_store();
         match (list(&self.location).await, skipped_up_to) {
             (Ok(listing), Ok(skipped_up_to)) => match self.own_timeline(&listing) {
                 Ok(listing) => without_skipped_revisions(store_state(&listing), skipped_up_to),
-                Err(error) => Store::Contested(error.to_string()),
+                Err(error) => StoreState::Contested(error.to_string()),
             },
-            (Err(error), _) => Store::Unknown(error.to_string()),
-            (_, Err(error)) => Store::Unknown(error.to_string()),
+            (Err(error), _) => StoreState::Unknown(error.to_string()),
+            (_, Err(error)) => StoreState::Unknown(error.to_string()),
         }
     }
 
@@ -143,18 +143,18 @@ impl StoreBackups {
 }
 
 /// Derives the state of the store from its listing. A store with only unreadable snapshots is not empty.
-fn store_state(listing: &Listing) -> Store {
+fn store_state(listing: &Listing) -> StoreState {
     match (coverage_by_name(listing), listing.snapshots().len()) {
-        (Some(reach), _) => Store::Holds(reach.last),
-        (None, 0) => Store::Empty,
-        (None, count) => Store::Unknown(format!("none of its {count} snapshots is readable")),
+        (Some(reach), _) => StoreState::Holds(reach.last),
+        (None, 0) => StoreState::Empty,
+        (None, count) => StoreState::Unknown(format!("none of its {count} snapshots is readable")),
     }
 }
 
 /// Hides the revisions that an earlier restore deliberately left out, so that they do not trigger an automatic restore.
-fn without_skipped_revisions(store: Store, left: Option<Revision>) -> Store {
-    if matches!(store, Store::Holds(last) if left >= Some(last)) {
-        Store::Holds(Revision::FIRST)
+fn without_skipped_revisions(store: StoreState, left: Option<Revision>) -> StoreState {
+    if matches!(store, StoreState::Holds(last) if left >= Some(last)) {
+        StoreState::Holds(Revision::FIRST)
     } else {
         store
     }
@@ -166,7 +166,7 @@ mod tests {
 
     use super::*;
 
-    fn of(keys: &[(&str, u64)]) -> Store {
+    fn of(keys: &[(&str, u64)]) -> StoreState {
         let prefix = Prefix::parse("p").unwrap();
         store_state(&Listing::read(
             &prefix,
@@ -176,24 +176,27 @@ mod tests {
 
     #[test]
     fn snapshots_that_cannot_be_read_are_not_an_empty_store() {
-        assert_eq!(of(&[]), Store::Empty);
+        assert_eq!(of(&[]), StoreState::Empty);
         let full = "p/v2/Full-00000000-00000101-10.gz";
-        assert!(matches!(of(&[(full, 9)]), Store::Holds(last) if last.get() == 101));
-        assert!(matches!(of(&[(full, 0)]), Store::Unknown(_)));
+        assert!(matches!(of(&[(full, 9)]), StoreState::Holds(last) if last.get() == 101));
+        assert!(matches!(of(&[(full, 0)]), StoreState::Unknown(_)));
     }
 
     #[test]
     fn deliberately_skipped_revisions_are_not_restored() {
         let [before, last, after] = [69, 70, 71].map(Revision::new);
-        let holds = |it: Option<Revision>| Store::Holds(it.unwrap());
+        let holds = |it: Option<Revision>| StoreState::Holds(it.unwrap());
         assert_eq!(without_skipped_revisions(holds(last), None), holds(last));
         assert_eq!(without_skipped_revisions(holds(last), before), holds(last));
         for left in [last, after] {
             assert_eq!(
                 without_skipped_revisions(holds(last), left),
-                Store::Holds(Revision::FIRST)
+                StoreState::Holds(Revision::FIRST)
             );
         }
-        assert_eq!(without_skipped_revisions(Store::Empty, last), Store::Empty);
+        assert_eq!(
+            without_skipped_revisions(StoreState::Empty, last),
+            StoreState::Empty
+        );
     }
 }

@@ -14,15 +14,12 @@ pub enum ConfigFileError {
     #[error("--config-file {}: {source}", path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error("--config-file {}: {why}", path.display())]
-    Yaml { path: PathBuf, why: String },
+    Yaml {
+        path: PathBuf,
+        why: druid_common::text::YamlError,
+    },
     #[error("--config-file {}: {source}", path.display())]
     NotAMapping { path: PathBuf, source: NotAMapping },
-}
-
-impl From<ConfigFileError> for String {
-    fn from(error: ConfigFileError) -> Self {
-        error.to_string()
-    }
 }
 
 /// Returns the effective command line. With `--config-file`, the file replaces all other flags.

@@ -177,7 +177,7 @@ async fn compact_latest(args: Args) -> Result<(Compacted, Leases), Error> {
             runtime: &runtime,
             location: &location,
             listing: &listing,
-            begin: BaseChoice::Newest,
+            base_choice: BaseChoice::Newest,
             target: Target::Latest,
             loss: Loss::Refused,
             spool: &path,

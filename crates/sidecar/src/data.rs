@@ -13,14 +13,14 @@ use std::{fs, io};
 use druid_common::clock;
 use druid_etcd::data_dir::inspect::{MembershipHistory, RaftStateError};
 use druid_etcd::data_dir::volume::volume;
-use druid_etcd::data_dir::{DataDir, DataDirError};
+use druid_etcd::data_dir::{DataDir, DataDirError, RebuildError, SingleMemberError};
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_etcd_format::data_dir::summary::DataSummary;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::continuity::LocalHistory;
-use druid_sidecar_core::initialize::{Data, OnDemand, Probe, Volume};
-use druid_sidecar_core::recovery::{MemberData, Memory};
+use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe, VolumeOwner};
+use druid_sidecar_core::recovery::{MemberData, OrderRecord};
 use druid_sidecar_core::replaced_objects::LeaseIdentity;
 use druid_sidecar_core::shared::VolumeRecord;
 use druid_sidecar_core::{fence, set_back};
@@ -43,11 +43,11 @@ pub(crate) enum DataError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
-    Rebuild(Box<dyn std::error::Error + Send + Sync>),
+    Rebuild(#[from] RebuildError),
     #[error(transparent)]
-    SingleMember(Box<dyn std::error::Error + Send + Sync>),
+    SingleMember(#[from] SingleMemberError),
     #[error("{0}")]
-    MemberFiles(String),
+    MemberFiles(druid_etcd::data_dir::inspect::ReadFailure),
     #[error(transparent)]
     Panicked(#[from] JoinError),
 }
@@ -93,7 +93,7 @@ impl DataVolume {
 /// Inspection of etcd's data.
 impl DataVolume {
     /// Runs the cheap checks, and the expensive checks that `probes` requests.
-    pub(crate) async fn inspect(&self, probes: &[Probe]) -> Result<Data, DataError> {
+    pub(crate) async fn inspect(&self, probes: &[Probe]) -> Result<LocalData, DataError> {
         let probes = probes.to_vec();
         self.run(move |dir| {
             // The swap of the previous attempt may have failed halfway.
@@ -110,7 +110,7 @@ impl DataVolume {
 
     /// Returns whether the member was ever part of a cluster. Safe while etcd runs.
     pub(crate) async fn membership_history(&self) -> Result<MembershipHistory, DataError> {
-        self.run(DataDir::past).await
+        self.run(DataDir::membership_history).await
     }
 
     /// Describes the end of the data, which reaches `reached` with its WAL.
@@ -177,11 +177,7 @@ impl DataVolume {
     /// Creates a new WAL for the database, and returns the new path of the old directory.
     pub(crate) async fn rebuild(&self) -> Result<Option<PathBuf>, DataError> {
         let now = clock::now();
-        self.run(move |dir| {
-            dir.rebuild(now)
-                .map_err(|error| DataError::Rebuild(error.into()))
-        })
-        .await
+        self.run(move |dir| dir.rebuild(now)).await
     }
 
     /// Clears the marks of live members that the database lists as removed. Returns those members.
@@ -191,29 +187,25 @@ impl DataVolume {
 
     /// Converts the data to a single-member cluster, and returns the removed members. This is irreversible.
     pub(crate) async fn make_single_member(&self) -> Result<Vec<MemberId>, DataError> {
-        self.run(|dir| {
-            dir.make_single_member()
-                .map_err(|error| DataError::SingleMember(error.into()))
-        })
-        .await
+        self.run(DataDir::make_single_member).await
     }
 }
 
 /// The sidecar's own records. They outlast a restart, and are readable while the API server is down.
 impl DataVolume {
     /// Returns the volume's owner, and claims a volume that has none.
-    pub(crate) async fn claim(&self) -> Result<Volume, DataError> {
+    pub(crate) async fn claim(&self) -> Result<VolumeOwner, DataError> {
         let namespace = self.namespace.clone();
         self.run(move |dir| volume(dir, namespace.as_deref())).await
     }
 
     /// Returns the last recovery order that was started or completed on the volume.
-    pub(crate) async fn order_record(&self) -> Result<Option<Memory>, DataError> {
-        self.run(DataDir::recovered).await
+    pub(crate) async fn order_record(&self) -> Result<Option<OrderRecord>, DataError> {
+        self.run(DataDir::order_record).await
     }
 
-    pub(crate) async fn record_order(&self, record: Memory) -> Result<(), DataError> {
-        self.run(move |dir| dir.remember(&record)).await
+    pub(crate) async fn record_order(&self, record: OrderRecord) -> Result<(), DataError> {
+        self.run(move |dir| dir.record_order(&record)).await
     }
 
     pub(crate) async fn is_held(&self) -> Result<bool, DataError> {
@@ -222,11 +214,11 @@ impl DataVolume {
 
     /// Keeps etcd from starting while the member Lease is unreadable.
     pub(crate) async fn record_hold(&self) -> Result<(), DataError> {
-        self.run(|dir| dir.remember_held(true)).await
+        self.run(|dir| dir.set_held(true)).await
     }
 
     pub(crate) async fn clear_hold(&self) -> Result<(), DataError> {
-        self.run(|dir| dir.remember_held(false)).await
+        self.run(|dir| dir.set_held(false)).await
     }
 
     /// Returns the record of a cluster that has members of another Etcd.
@@ -238,14 +230,14 @@ impl DataVolume {
         &self,
         record: Option<VolumeRecord>,
     ) -> Result<(), DataError> {
-        self.run(move |dir| dir.remember_shared(record.as_ref()))
+        self.run(move |dir| dir.record_shared_cluster(record.as_ref()))
             .await
     }
 
     /// Records the member Lease with which etcd runs, for [`Self::inherited_data`].
     pub(crate) async fn record_lease_uid(&self, uid: Option<&str>) -> Result<(), DataError> {
         let uid = uid.map(str::to_owned);
-        self.run(move |dir| dir.remember_lease_uid(uid.as_deref()))
+        self.run(move |dir| dir.record_lease_uid(uid.as_deref()))
             .await
     }
 
@@ -283,18 +275,18 @@ pub(crate) fn cluster_id(dir: &DataDir) -> Result<Option<ClusterId>, DataDirErro
 /// Validates every page and the entire WAL, because a recovery may replace all other volumes with this data.
 fn member_data(dir: &DataDir) -> Result<MemberData, DataDirError> {
     let revision = match dir.inspect(&[Probe::Log, Probe::Deep])?.data {
-        Data::Absent | Data::Incomplete => return Ok(MemberData::Nothing),
-        Data::Locked => {
+        LocalData::Absent | LocalData::Incomplete => return Ok(MemberData::Nothing),
+        LocalData::Locked => {
             return Err(DataDirError::Locked {
                 path: dir.database(),
             });
         }
-        Data::Broken(why)
-        | Data::Readable {
+        LocalData::Broken(why)
+        | LocalData::Readable {
             deep: OnDemand::Broken(why),
             ..
         } => return Ok(MemberData::Broken { why }),
-        Data::Readable { database, log, .. } => match log {
+        LocalData::Readable { database, log, .. } => match log {
             OnDemand::Found(with_wal) => with_wal,
             OnDemand::NotYet => database,
             OnDemand::Broken(why) => return Ok(MemberData::Broken { why }),
@@ -305,7 +297,7 @@ fn member_data(dir: &DataDir) -> Result<MemberData, DataDirError> {
         Ok(Some(raft_state)) => Ok(MemberData::data(
             &raft_state,
             revision.get(),
-            dir.recovered()?,
+            dir.order_record()?,
         )),
         Ok(None) => Ok(MemberData::Nothing),
         Err(RaftStateError::Broken(why)) => Ok(MemberData::Broken { why }),

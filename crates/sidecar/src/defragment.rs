@@ -50,7 +50,7 @@ pub(super) const MIN_UPTIME: Duration = Duration::from_mins(5);
 )]
 pub struct ScheduleError {
     text: String,
-    why: String,
+    why: druid_common::schedule::CronError,
 }
 
 /// Why a round is postponed.

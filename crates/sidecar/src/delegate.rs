@@ -119,14 +119,14 @@ impl Delegate {
     /// Queries the sidecar at the host of `peer_url` for its member's history.
     pub(crate) async fn history(&self, peer_url: &str) -> PeerAnswer {
         let answer = self.try_history(peer_url, "", HISTORY_DEADLINE).await;
-        answer.unwrap_or_else(|error| PeerAnswer::Nothing(error.to_string()))
+        answer.unwrap_or_else(|error| PeerAnswer::Failed(error.to_string()))
     }
 
     /// Queries the history, and whether the member's data reaches a revision.
     pub(crate) async fn reaches(&self, peer_url: &str, revision: Revision) -> PeerAnswer {
         let query = format!("?reaches={revision}");
         let answer = self.try_history(peer_url, &query, REVISION_DEADLINE).await;
-        answer.unwrap_or_else(|error| PeerAnswer::Nothing(error.to_string()))
+        answer.unwrap_or_else(|error| PeerAnswer::Failed(error.to_string()))
     }
 
     async fn try_history(
@@ -141,7 +141,7 @@ impl Delegate {
             .await
         {
             Ok(answer) => Ok(parse_peer_answer(answer.status.as_u16(), &answer.body)),
-            Err(HttpError::Untrusted { .. }) => Ok(PeerAnswer::CannotSay),
+            Err(HttpError::Untrusted { .. }) => Ok(PeerAnswer::Unsupported),
             Err(error) => Err(error.into()),
         }
     }
@@ -366,7 +366,7 @@ mod tests {
         let alone = delegate.forward("/snapshot/full").await;
         assert_eq!(alone.status(), StatusCode::METHOD_NOT_ALLOWED);
         let peer = "https://127.0.0.1:2380";
-        assert_eq!(delegate.history(peer).await, PeerAnswer::CannotSay);
+        assert_eq!(delegate.history(peer).await, PeerAnswer::Unsupported);
         std::fs::write(at("ca.crt"), ca).unwrap();
         let answer = delegate.forward("/snapshot/full").await;
         assert_eq!(answer.status(), StatusCode::OK, "{}", body(answer).await);
@@ -382,7 +382,7 @@ mod tests {
         served.await.unwrap();
         assert!(matches!(
             delegate.history(peer).await,
-            PeerAnswer::Nothing(_)
+            PeerAnswer::Failed(_)
         ));
     }
 }

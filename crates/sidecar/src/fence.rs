@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use druid_sidecar_core::initialize::{Data, LeaseInstruction};
+use druid_sidecar_core::initialize::{LeaseInstruction, LocalData};
 use tokio::sync::watch;
 
 use super::data::DataError;
@@ -35,7 +35,7 @@ async fn stop_unless_joined(
     instruction: &LeaseInstruction,
 ) -> Result<(), DataError> {
     // A join is recorded before etcd starts, so reading in this order never stops an etcd that has joined.
-    let is_running = initializer.data.inspect(&[]).await? == Data::Locked;
+    let is_running = initializer.data.inspect(&[]).await? == LocalData::Locked;
     if !is_running || !instruction.is_pending_join(initializer.data.order_record().await?.as_ref())
     {
         return Ok(());

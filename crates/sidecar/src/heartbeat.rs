@@ -149,7 +149,7 @@ async fn renew_member_lease(
     reports.maintenance.renewed(&status, &lease);
     reports
         .instruction
-        .send_replace(LeaseInstruction::of(&lease));
+        .send_replace(LeaseInstruction::from_lease(&lease));
     if let Err(error) = reports.data.record_lease_uid(lease_uid(&lease)).await {
         tracing::warn!(
             error = error.to_string(),

@@ -29,7 +29,7 @@ use druid_common::clock;
 use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::handshake::Status;
 use druid_sidecar_core::initialize::{
-    Action, Data, Decision, LeaseInstruction, Mode, StartInputs, Wait,
+    Action, Decision, LeaseInstruction, LocalData, StartInputs, ValidationMode, Wait,
 };
 use druid_upgrade::etcd::version::Minor;
 use tokio::sync::watch;
@@ -53,7 +53,7 @@ const WAIT_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The parameters of `/initialization/start`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StartRequest {
-    pub(crate) mode: Mode,
+    pub(crate) mode: ValidationMode,
     /// The version of the etcd that will start. etcd-wrapper does not send it.
     pub(crate) version: Option<Minor>,
 }
@@ -240,7 +240,7 @@ impl Initializer {
 
     /// Reports lost data. The report must succeed before the start, because nothing on the volume shows the loss
     /// afterwards.
-    async fn report_loss(&self, data: &Data, config: &MemberConfig) -> Result<(), InitError> {
+    async fn report_loss(&self, data: &LocalData, config: &MemberConfig) -> Result<(), InitError> {
         let report = LossReport::new(data.corruption(), clock::now());
         self.leases
             .report_loss(&config.name, &report)

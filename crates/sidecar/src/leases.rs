@@ -11,7 +11,7 @@ use druid_sidecar_core::data_loss::{DataPolicy, LossReport};
 use druid_sidecar_core::discovery::{LastRun, Responder};
 use druid_sidecar_core::initialize::LeaseInstruction;
 use druid_sidecar_core::lease::{self, LeaseState, RunHistory};
-use druid_sidecar_core::recovery::Report;
+use druid_sidecar_core::recovery::OrderReport;
 use druid_sidecar_core::replaced_objects::LeaseIdentity;
 use druid_sidecar_core::shared::Sharing;
 use druid_store::timeouts::Timeouts;
@@ -97,7 +97,7 @@ impl Leases {
         match api.lease(&member.0, self.deadline).await {
             Ok(lease) => MemberLease {
                 ran: LeaseState::of(&lease).ran(),
-                instruction: LeaseInstruction::of(&lease),
+                instruction: LeaseInstruction::from_lease(&lease),
                 sharing: Sharing::of_lease(&lease),
                 last_run: LastRun::of(&lease),
                 data_policy: DataPolicy::from_lease(&lease),
@@ -161,7 +161,7 @@ impl Leases {
     /// Reports the progress of a recovery order. A failed report is retried until it is written or obsolete, because
     /// the operator may be waiting for it. The retries run in the background, because the API server may in turn be
     /// waiting for this etcd.
-    pub(super) async fn report(self: &Arc<Self>, member: &MemberName, report: Report) {
+    pub(super) async fn report(self: &Arc<Self>, member: &MemberName, report: OrderReport) {
         let mut retry = self.report_retry.lock().await;
         if let Some(previous_retry) = retry.take() {
             previous_retry.abort();
@@ -181,7 +181,7 @@ impl Leases {
         }));
     }
 
-    async fn try_report(&self, member: &MemberName, report: &Report) -> Result<(), ApiError> {
+    async fn try_report(&self, member: &MemberName, report: &OrderReport) -> Result<(), ApiError> {
         let Some(api) = &self.api else { return Ok(()) };
         let lease = match api.lease(&member.0, self.deadline).await {
             Err(ApiError::NoLease { .. }) => return Ok(()),

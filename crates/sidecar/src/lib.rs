@@ -60,7 +60,7 @@ use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd::{Endpoint, Login, Tls};
 use druid_sidecar_core::continuity;
 use druid_sidecar_core::handshake::Status;
-use druid_sidecar_core::initialize::{LeaseInstruction, Mode};
+use druid_sidecar_core::initialize::{LeaseInstruction, ValidationMode};
 use serde_json::json;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -162,8 +162,8 @@ async fn initialize_once(args: &InitializeArgs) -> Result<bool, ServerError> {
     }
     let prepared = Prepared::new(&server, source, environment, &mut tasks)?;
     let mode = match args.validation_mode.as_str() {
-        "sanity" => Mode::Sanity,
-        _ => Mode::Full,
+        "sanity" => ValidationMode::Sanity,
+        _ => ValidationMode::Full,
     };
     prepared.initialization.start(StartRequest {
         mode,

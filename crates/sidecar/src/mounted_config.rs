@@ -17,7 +17,10 @@ pub enum MountedError {
         source: std::io::Error,
     },
     #[error("{}: invalid YAML: {why}", path.display())]
-    Yaml { path: PathBuf, why: String },
+    Yaml {
+        path: PathBuf,
+        why: druid_common::text::YamlError,
+    },
     #[error("{}: {source}", path.display())]
     Config { path: PathBuf, source: ConfigError },
     #[error("POD_NAME is not set; it identifies this member in the etcd configuration")]

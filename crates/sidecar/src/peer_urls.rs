@@ -88,7 +88,7 @@ async fn correct_once(clients: &Clients, source: &Source) -> Result<bool, Update
         return Err(UpdateError::NotListed(status.id));
     };
     let own = super::members::listed(own);
-    if own.is_at(&config.peer_urls) {
+    if own.has_peer_urls(&config.peer_urls) {
         return Ok(false);
     }
     // Before 3.5.31 and 3.6.12, etcd would list the updated learner as a voter but never let it vote.

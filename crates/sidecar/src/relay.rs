@@ -10,6 +10,7 @@ use druid_etcd_format::call::Call;
 use druid_sidecar_core::relay::{
     Action, Annotations, Nonce, Operation, Request, Responder, Response, SidecarRequest,
 };
+use druid_util::routes::ERROR_CODE_HEADER;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
@@ -197,6 +198,10 @@ impl Worker {
         };
         let (head, body) = self.api.route(&head).await.into_parts();
         let Ok(body) = body.collect().await;
-        Response::Done(json!(request.reply(head.status.as_u16(), &body.to_bytes())))
+
+        let mut reply = request.reply(head.status.as_u16(), &body.to_bytes());
+        let code = head.headers.get(ERROR_CODE_HEADER);
+        reply.code = code.and_then(|it| it.to_str().ok()).map(str::to_owned);
+        Response::Done(json!(reply))
     }
 }

@@ -7,7 +7,7 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use druid_backup::meter::{Channel, Meter};
@@ -120,7 +120,7 @@ impl Restorer {
             runtime: &Handle::current(),
             location,
             listing,
-            begin: BaseChoice::Newest,
+            base_choice: BaseChoice::Newest,
             target: request.target,
             loss: Loss::Refused,
             spool: &self.spool,
@@ -198,10 +198,6 @@ pub(super) async fn list(location: &Location) -> Result<Listing, ListError> {
         Ok(listing) => Ok(listing?),
         Err(_) => Err(ListError::TimedOut),
     }
-}
-
-pub(crate) fn create_dir(directory: &Path) -> Result<(), String> {
-    create_private_dir(directory).map_err(|error| error.to_string())
 }
 
 /// Returns the identity of a new single-member cluster. The token is random, so that members of the previous cluster

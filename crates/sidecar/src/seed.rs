@@ -29,7 +29,7 @@ use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::IdentityError;
 use druid_sidecar_core::backup_report::RestoreReport;
-use druid_sidecar_core::initialize::{Data, OnDemand, Probe};
+use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe};
 use druid_sidecar_core::recovery::{Lineage, SeedPlan, lineage};
 use druid_store::StoreError;
 use druid_store::encryption::KeyError;
@@ -133,7 +133,7 @@ impl Seed {
             return Ok(Lineage::Current);
         };
 
-        let Data::Readable {
+        let LocalData::Readable {
             log: OnDemand::Found(reached),
             ..
         } = self.dir.inspect(&[Probe::Log])?.data
@@ -196,7 +196,7 @@ impl Seed {
             runtime,
             location: &location,
             listing: &runtime.block_on(location.listing())?,
-            begin: BaseChoice::Newest,
+            base_choice: BaseChoice::Newest,
             target: Target::Latest,
             loss: Loss::Refused,
             spool,

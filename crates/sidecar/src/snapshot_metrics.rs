@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use druid_backup::collect::{CollectedKind, Round};
+use druid_backup::collect::{CollectedKind, CollectionSummary};
 use druid_backup::snapshots::Notice;
 use druid_backup_core::listing::Object;
 use druid_backup_core::names;
-use druid_backup_core::snapshotter::{Health, State};
+use druid_backup_core::snapshotter::{Health, SnapshotterState};
 use druid_sidecar_core::metrics::{Counter, Failure, Gauge, Kind, Metrics, Work};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
@@ -17,7 +17,7 @@ use super::metrics::SharedMetrics;
 pub(crate) async fn count(
     metrics: SharedMetrics,
     mut notices: broadcast::Receiver<Notice>,
-    mut state: watch::Receiver<State>,
+    mut state: watch::Receiver<SnapshotterState>,
 ) {
     let mut tail = Tail::default();
     let mut diverged = false;
@@ -117,7 +117,7 @@ fn record_latest(metrics: &mut Metrics, kind: Kind, object: &Object) {
     metrics.set(Gauge::LatestTimestamp(kind), created);
 }
 
-fn required(metrics: &mut Metrics, state: &State) {
+fn required(metrics: &mut Metrics, state: &SnapshotterState) {
     let full = state.active && (state.full_running || state.base.is_none());
     let delta = state.active && (state.spooled > 0 || state.waiting > 0);
     for (kind, wanted) in [(Kind::Full, full), (Kind::Incr, delta)] {
@@ -127,7 +127,7 @@ fn required(metrics: &mut Metrics, state: &State) {
 }
 
 /// Records a garbage collection round. `None` means that listing the store failed.
-fn collected(metrics: &mut Metrics, round: Option<&Round>) {
+fn collected(metrics: &mut Metrics, round: Option<&CollectionSummary>) {
     let Some(round) = round else {
         metrics.add(Counter::Failed(Failure::Store), 1);
         return;
@@ -203,10 +203,10 @@ mod tests {
     #[test]
     fn deleted_snapshots_are_counted_by_kind() {
         let mut metrics = Metrics::default();
-        let round = Round {
+        let round = CollectionSummary {
             deleted: [(CollectedKind::Full, 2), (CollectedKind::Delta, 3)].into(),
             failed: [(CollectedKind::Part, 1)].into(),
-            ..Round::default()
+            ..CollectionSummary::default()
         };
         Tail::default().note(&mut metrics, Notice::Collected(Ok(round)));
         let text = metrics.text(Process::default());

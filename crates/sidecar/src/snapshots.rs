@@ -3,13 +3,13 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use druid_backup::snapshots::{Leadership as Led, Leases, SnapshotterHandle};
+use druid_backup::snapshots::{Leadership as SnapshotterLeadership, Leases, SnapshotterHandle};
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::Layout;
 use druid_backup_core::names::Prefix;
 use druid_backup_core::rpo::Rpo;
-use druid_backup_core::snapshotter::{Answer, Health, State};
-use druid_backup_core::timeline::{Standing, TimelineId};
+use druid_backup_core::snapshotter::{Answer, Health, SnapshotterState};
+use druid_backup_core::timeline::{TimelineId, TimelineStatus};
 use druid_common::clock;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::snapshot::{self, describe, place};
@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 
 use super::leadership::Leadership;
 use super::leases::Progress;
-use super::snapshot_error::NoSnapshot;
+use super::snapshot_error::{NoSnapshot, SnapshotFailure};
 use super::verifier::Verifier;
 
 /// The timeouts of snapshot operations.
@@ -52,7 +52,7 @@ pub(crate) struct BackupHealth {
 #[derive(Debug)]
 pub(crate) struct MemberSnapshots {
     handle: SnapshotterHandle,
-    state: watch::Receiver<State>,
+    state: watch::Receiver<SnapshotterState>,
     progress: watch::Receiver<Progress>,
     deadlines: Deadlines,
     prefix: Prefix,
@@ -120,8 +120,8 @@ impl MemberSnapshots {
     pub(crate) async fn latest(&self) -> Result<Value, NoSnapshot> {
         let request = tokio::time::timeout(self.deadlines.quick, self.handle.latest()).await;
         let (listing, listed) = request
-            .map_err(|_| NoSnapshot::Failed("listing the backup store timed out".to_owned()))?
-            .map_err(|error| NoSnapshot::Failed(error.to_string()))?;
+            .map_err(|_| SnapshotFailure::ListingTimedOut)?
+            .map_err(SnapshotFailure::Store)?;
         let describe_object = |object: &Object| {
             let key = object.key.to_string();
             let found = listed.iter().find(|it| it.key == key);
@@ -140,10 +140,7 @@ impl MemberSnapshots {
             && is_final
             && let Layout::Timeline(timeline) = object.key.layout
         {
-            return Err(NoSnapshot::Failed(format!(
-                "the final snapshot is stored outside v2/, so etcd-backup-restore would copy and restore an \
-                     abandoned timeline; run kubectl druid restore NAME --timeline {timeline}, and retry"
-            )));
+            return Err(SnapshotFailure::FinalOutsideV2 { timeline }.into());
         }
         self.answer(answer).await
     }
@@ -158,8 +155,8 @@ impl MemberSnapshots {
     pub(crate) async fn access(&self) -> Result<Value, NoSnapshot> {
         let request = tokio::time::timeout(self.deadlines.quick, self.handle.access()).await;
         let access = request
-            .map_err(|_| NoSnapshot::Failed("the backup store request timed out".to_owned()))?
-            .map_err(|error| NoSnapshot::Failed(error.to_string()))?;
+            .map_err(|_| SnapshotFailure::RequestTimedOut)?
+            .map_err(SnapshotFailure::Store)?;
         Ok(json!(access))
     }
 
@@ -169,13 +166,14 @@ impl MemberSnapshots {
     }
 
     /// Returns the timeline that this member writes as the leader.
-    pub(crate) fn standing(&self) -> Option<Standing> {
+    pub(crate) fn standing(&self) -> Option<TimelineStatus> {
         self.handle.standing().borrow().clone()
     }
 
     /// Returns why snapshots fail, if they do.
     pub(crate) fn failure(&self) -> Option<String> {
-        let (Health::Failing { why } | Health::Unrestorable { why }) = &self.state.borrow().health
+        let (Health::Failing { message: why } | Health::Unrestorable { message: why }) =
+            &self.state.borrow().health
         else {
             return None;
         };
@@ -194,8 +192,8 @@ impl MemberSnapshots {
         let state = self.state.borrow();
         let as_of = if state.active { state.as_of } else { None };
         BackupHealth {
-            is_healthy: state.health.is_good(),
-            is_backed_up: state.health.is_good() || matches!(state.health, Health::Diverged(_)),
+            is_healthy: state.health.is_healthy(),
+            is_backed_up: state.health.is_healthy() || matches!(state.health, Health::Diverged(_)),
             message: state.health.to_string(),
             age_seconds: as_of.map(|it| age(it, clock::now())),
         }
@@ -215,7 +213,7 @@ impl MemberSnapshots {
         let known = tokio::time::timeout(self.deadlines.quick, known).await;
         known.ok().flatten().ok_or_else(|| {
             let health = self.health().message;
-            NoSnapshot::Failed(format!("the cluster has no stored snapshot yet ({health})"))
+            SnapshotFailure::NothingStored { health }.into()
         })
     }
 
@@ -270,12 +268,12 @@ fn age(as_of: Timestamp, now: Timestamp) -> f64 {
 /// Forwards leadership changes to the snapshotter until the channel closes.
 pub(crate) async fn follow(handle: SnapshotterHandle, mut leadership: watch::Receiver<Leadership>) {
     loop {
-        let led = match &*leadership.borrow_and_update() {
-            Leadership::Leads => Led::Led,
-            Leadership::Follows => Led::Deposed,
-            Leadership::Unknown => Led::Unknown,
+        let role = match &*leadership.borrow_and_update() {
+            Leadership::Leads => SnapshotterLeadership::Leader,
+            Leadership::Follows => SnapshotterLeadership::Follower,
+            Leadership::Unknown => SnapshotterLeadership::Unknown,
         };
-        handle.lead(led).await;
+        handle.set_leadership(role).await;
         if leadership.changed().await.is_err() {
             return;
         }
@@ -285,7 +283,7 @@ pub(crate) async fn follow(handle: SnapshotterHandle, mut leadership: watch::Rec
 /// Converts the snapshotter's Lease state into [`Progress`] updates.
 async fn publish_progress(
     mut leases: watch::Receiver<Leases>,
-    standing: watch::Receiver<Option<Standing>>,
+    standing: watch::Receiver<Option<TimelineStatus>>,
     sender: watch::Sender<Progress>,
 ) {
     let mut announced = None;

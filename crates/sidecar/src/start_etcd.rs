@@ -22,7 +22,7 @@ use druid_common::web::serve::certificate_error::CertificateError;
 use druid_common::web::serve::tls::Certificates;
 use druid_etcd::data_dir::{DataDir, DataDirError, database_of};
 use druid_sidecar_core::fence;
-use druid_sidecar_core::marker::{self, End, Signal};
+use druid_sidecar_core::marker::{self, EtcdExit, Signal};
 use druid_upgrade::etcd::version::{Minor, Version};
 use nix::sys::signal::Signal as Kill;
 use thiserror::Error;
@@ -266,7 +266,7 @@ async fn supervise(
 
 fn finish(
     files: &Files,
-    end: End,
+    end: EtcdExit,
     first_request: Option<StopRequest>,
     ready: bool,
 ) -> Result<u8, FileError> {

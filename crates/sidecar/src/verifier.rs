@@ -22,14 +22,14 @@ use druid_etcd::Client;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_sidecar_core::recovery::lineage::own_timeline;
-use druid_sidecar_core::recovery::test_restore::{PARTIAL, RestoreTarget};
+use druid_sidecar_core::recovery::test_restore::RestoreTarget;
 use druid_store::location::Location;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use super::restorer::create_dir;
-use super::snapshot_error::NoSnapshot;
+use super::private_dir::create_private_dir;
+use super::snapshot_error::{BackupDamage, NoSnapshot, SnapshotFailure};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Verifier {
@@ -63,10 +63,11 @@ impl Verifier {
                 .unwrap_or(listing)
                 .all_snapshots()
                 .rfind(|it| last(it) == name);
-            let missing = || format!("snapshot {name} does not exist in the backup store");
-            let object = found.ok_or_else(missing).map_err(NoSnapshot::Failed)?;
+            let Some(object) = found else {
+                return Err(SnapshotFailure::NotFound { name }.into());
+            };
             if object.key.name.kind() != Kind::Full {
-                return Err(NoSnapshot::Failed(format!("{name} is not a full snapshot")));
+                return Err(SnapshotFailure::NotFull { name }.into());
             }
             let read = this.read(runtime, object, &name);
             read.map_err(NoSnapshot::Failed)
@@ -83,7 +84,7 @@ impl Verifier {
         let permits = Arc::clone(&self.permits).try_acquire_owned();
         let permits = permits.map_err(|_| NoSnapshot::Busy)?;
         let listing = self.location.listing().await;
-        let listing = listing.map_err(|it| NoSnapshot::Failed(it.to_string()))?;
+        let listing = listing.map_err(SnapshotFailure::Store)?;
         let (this, runtime) = (self.clone(), Handle::current());
         let work = move || {
             let done = work(&this, &runtime, &listing);
@@ -92,13 +93,21 @@ impl Verifier {
         };
         match tokio::task::spawn_blocking(work).await {
             Ok(done) => done,
-            Err(error) => Err(NoSnapshot::Failed(error.to_string())),
+            Err(error) => Err(SnapshotFailure::Panicked(error).into()),
         }
     }
 
-    fn read(&self, runtime: &Handle, object: &Object, name: &str) -> Result<Value, String> {
-        create_dir(&self.spool)?;
-        let text = |error: read::ReadError| format!("{name}: {error}");
+    fn read(
+        &self,
+        runtime: &Handle,
+        object: &Object,
+        name: &str,
+    ) -> Result<Value, SnapshotFailure> {
+        create_private_dir(&self.spool).map_err(SnapshotFailure::Spool)?;
+        let unreadable = |error| SnapshotFailure::Read {
+            name: name.to_owned(),
+            source: Box::new(error),
+        };
         let meter = Meter::new(Channel::Log);
         let base = read::base(
             runtime,
@@ -107,8 +116,9 @@ impl Verifier {
             &self.spool,
             &BesideEtcd(&meter),
         )
-        .map_err(text)?;
-        let sha256 = read::stored_digest(runtime, &self.location, object, &meter).map_err(text)?;
+        .map_err(unreadable)?;
+        let sha256 =
+            read::stored_digest(runtime, &self.location, object, &meter).map_err(unreadable)?;
         Ok(json!({
             "name": name,
             "lastRevision": base.holds.get(),
@@ -131,7 +141,7 @@ impl Verifier {
                 Some(wanted) => listing.timelines().find(wanted),
                 None => own_timeline(listing.timelines(), this.writer.as_deref(), cluster),
             };
-            let timeline = timeline.map_err(|it| NoSnapshot::Damaged(it.to_string()))?;
+            let timeline = timeline.map_err(BackupDamage::Timeline)?;
             let listing = listing.on(timeline);
             let replayed = this.replay(runtime, &listing, wanted.target())?;
             let chain = &replayed.chain;
@@ -169,9 +179,9 @@ impl Verifier {
     ) -> Result<Value, NoSnapshot> {
         let permit = Arc::clone(&self.permits).try_acquire_owned();
         let permit = permit.map_err(|_| NoSnapshot::Busy)?;
-        create_dir(&self.spool).map_err(NoSnapshot::Failed)?;
+        create_private_dir(&self.spool).map_err(SnapshotFailure::Spool)?;
         let listing = self.location.listing().await;
-        let listing = listing.map_err(|it| NoSnapshot::Failed(it.to_string()))?;
+        let listing = listing.map_err(SnapshotFailure::Store)?;
         let result = match own_timeline(listing.timelines(), self.writer.as_deref(), cluster) {
             Err(error) => Verdict::NotRestorable.because(error),
             Ok(timeline) => {
@@ -201,15 +211,17 @@ impl Verifier {
         listing: &Listing,
         target: Target,
     ) -> Result<Replayed, NoSnapshot> {
-        create_dir(&self.spool).map_err(NoSnapshot::Failed)?;
+        create_private_dir(&self.spool).map_err(SnapshotFailure::Spool)?;
         let into = Scratch::new(&self.spool, Volume::SharedWithEtcd);
-        let into =
-            into.map_err(|error| NoSnapshot::Failed(format!("{}: {error}", self.spool.display())))?;
+        let into = into.map_err(|source| SnapshotFailure::Scratch {
+            path: self.spool.clone(),
+            source,
+        })?;
         let source = RestoreSource {
             runtime,
             location: &self.location,
             listing,
-            begin: BaseChoice::Newest,
+            base_choice: BaseChoice::Newest,
             target,
             // The refusal below then names a revision that is proven to be restorable.
             loss: if matches!(target, Target::Latest) {
@@ -223,23 +235,23 @@ impl Verifier {
         let replay = || {
             database::replay(
                 &source,
-                &Plan::nobody().compacted(None),
+                &Plan::without_members().compacted(None),
                 into,
                 &BesideEtcd(&meter),
             )
         };
         let replayed = writeback::during(into, replay, RestoreError::output);
         let replayed = replayed.map_err(|error| match error {
-            RestoreError::Refused(_) => NoSnapshot::Damaged(error.to_string()),
+            RestoreError::Refused(refusal) => NoSnapshot::Damaged(BackupDamage::Refused(refusal)),
             RestoreError::Store(_) | RestoreError::Disk { .. } | RestoreError::Plan(_) => {
-                NoSnapshot::Failed(error.to_string())
+                NoSnapshot::Failed(SnapshotFailure::Restore(error))
             }
         })?;
-        match &replayed.lost {
-            Some(lost) => Err(NoSnapshot::Damaged(format!(
-                "{PARTIAL}{}: {lost}",
-                replayed.point.revision
-            ))),
+        match replayed.lost {
+            Some(lost) => Err(NoSnapshot::Damaged(BackupDamage::Partial {
+                revision: replayed.point.revision,
+                lost,
+            })),
             None => Ok(replayed),
         }
     }
@@ -334,21 +346,21 @@ mod tests {
             async move { verifier.verify(FULL).await }
         });
         store.reached.acquire().await.unwrap().forget();
-        assert_eq!(
+        assert!(matches!(
             verifier
                 .restorable(RestoreTarget::default(), None, None)
                 .await,
             Err(NoSnapshot::Busy)
-        );
-        assert_eq!(verifier.verify(FULL).await, Err(NoSnapshot::Busy));
+        ));
+        assert!(matches!(verifier.verify(FULL).await, Err(NoSnapshot::Busy)));
         first.abort();
         assert!(first.await.unwrap_err().is_cancelled());
-        assert_eq!(
+        assert!(matches!(
             verifier
                 .restorable(RestoreTarget::default(), None, None)
                 .await,
             Err(NoSnapshot::Busy)
-        );
+        ));
         store.gate.add_permits(100);
         let read = loop {
             match verifier.verify(FULL).await {
@@ -434,6 +446,6 @@ mod tests {
         let Err(NoSnapshot::Failed(why)) = tried else {
             panic!("{tried:?}");
         };
-        assert!(why.contains("free disk space"), "{why}");
+        assert!(why.to_string().contains("free disk space"), "{why}");
     }
 }

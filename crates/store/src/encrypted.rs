@@ -201,7 +201,7 @@ pub(super) async fn recover_timelines(store: &dyn Store, mut listing: Listing) -
     let listed: Vec<TimelineId> = listing.timelines().populated().map(|it| it.id).collect();
     for id in listed {
         while let Ok(Some([key, _])) = written_record(store, &listing.on(id)).await
-            && let Some(lost) = Timeline::of_record_key(&Prefix::default(), &key)
+            && let Some(lost) = Timeline::from_record_key(&Prefix::default(), &key)
             && listing.timelines().get(lost.id).is_none()
         {
             listing = listing.with_timelines([Timeline {

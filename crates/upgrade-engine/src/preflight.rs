@@ -257,7 +257,8 @@ fn read_data_directories(
     let read = |path| {
         let files = DataDir::new(path)
             .map_err(|it| it.to_string())?
-            .member_files()?;
+            .member_files()
+            .map_err(|error| error.to_string())?;
         match etcd.answers().find(|(_, it)| it.id == files.member) {
             Some((name, _)) => Ok((name.clone(), Answered::Known(files))),
             None => Err(format!(

@@ -6,6 +6,8 @@
 /// Carries the UID of the member Lease, which shows that the caller may read that Lease. `kubectl druid` cannot present
 /// a certificate, because the API server proxies its requests.
 pub const LEASE_UID_HEADER: &str = "druid-lease-uid";
+/// The response header with the stable code of an error. The body has the message, whose wording can change.
+pub const ERROR_CODE_HEADER: &str = "druid-error-code";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listener {

@@ -15,7 +15,7 @@ const CARGO_MUTANTS: &str = "27.1.0";
 
 /// The files to mutate.
 const DECISIONS: [&str; 4] = [
-    "crates/upgrade/src/{lib,attempt,downgrade_job,health,order,record,replacement,snapshot,step}.rs",
+    "crates/upgrade/src/{lib,attempt,completion,downgrade_job,health,order,preconditions,record,replacement,replacement/failure,snapshot,step,waiting}.rs",
     "crates/upgrade/src/preflight.rs",
     "crates/upgrade/src/etcd/version.rs",
     "crates/upgrade/src/etcd/hashkv.rs",

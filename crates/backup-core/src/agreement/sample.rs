@@ -72,7 +72,7 @@ impl Sample {
             if (revision > self.compacted && !includes_theirs)
                 || (revision > other.compacted && !is_included)
             {
-                return Agreement::Other(revision);
+                return Agreement::DiffersAt(revision);
             }
 
             if includes_theirs || is_included {

@@ -13,7 +13,7 @@ use crate::names::Key;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadSoFar {
     /// The actual revision of each verified full snapshot. Never lower than the revision in its name.
-    pub holds: BTreeMap<Key, Revision>,
+    pub actual_revisions: BTreeMap<Key, Revision>,
     /// The compaction revision of full snapshots, which is the lowest revision that they can restore.
     pub compacted: BTreeMap<Key, Revision>,
     /// Corrupt objects, each with the reason.
@@ -46,7 +46,7 @@ impl ReadSoFar {
 
     /// Returns the last revision of an object, by name if it is unread.
     pub(crate) fn last_revision(&self, object: &Object) -> Revision {
-        self.holds
+        self.actual_revisions
             .get(&object.key)
             .copied()
             .unwrap_or(object.key.name.last())
@@ -84,7 +84,7 @@ impl ReadSoFar {
             .bases()
             .map(|base| (base.key.clone(), self.last_revision(base)));
         Self {
-            holds: revisions.collect(),
+            actual_revisions: revisions.collect(),
             ..self.clone()
         }
     }

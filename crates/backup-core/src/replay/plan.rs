@@ -59,7 +59,7 @@ impl fmt::Display for Bump {
 
 impl Plan {
     /// Returns a plan without members, for a database that is stored as a snapshot. A later restore adds members.
-    pub fn nobody() -> Self {
+    pub fn without_members() -> Self {
         Self {
             members: BTreeMap::new(),
             consistent_index: 1,

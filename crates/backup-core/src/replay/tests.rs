@@ -98,7 +98,7 @@ fn plan() -> Plan {
     Plan {
         members: [(b"8e9e05c52164694d".to_vec(), b"{}".to_vec())].into(),
         consistent_index: 3,
-        ..Plan::nobody()
+        ..Plan::without_members()
     }
 }
 

@@ -62,7 +62,7 @@ impl RoutePlanner<'_> {
         snapshots
             .filter(|snapshot| match self.request.base_choice {
                 BaseChoice::Newest => true,
-                BaseChoice::At(_) => snapshot.is_delta() || snapshot.key == self.newest_base.key,
+                BaseChoice::Named(_) => snapshot.is_delta() || snapshot.key == self.newest_base.key,
             })
             .map(Object::last_revision)
             .max()

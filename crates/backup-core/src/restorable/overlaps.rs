@@ -53,7 +53,7 @@ pub(super) fn find_dispute(
             break;
         }
 
-        if let Agreement::Other(revision) = known.agreement(overlap.delta, overlap.witness)?
+        if let Agreement::DiffersAt(revision) = known.agreement(overlap.delta, overlap.witness)?
             && revision <= last_undisputed
         {
             let last_equal = Revision::new(revision.get() - 1).unwrap_or(chain.from);

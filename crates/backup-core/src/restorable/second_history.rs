@@ -71,13 +71,13 @@ fn check_suspects(
         let younger = Box::new(suspect.key.clone());
         match agreement {
             Agreement::Same => cleared.0.push(suspect),
-            Agreement::Other(revision) if revision <= last_restored => {
+            Agreement::DiffersAt(revision) if revision <= last_restored => {
                 return Err(Refusal::TwoHistories { newest, younger }.into());
             }
             Agreement::Unknown if needs_proof(listing, suspect, &cleared) => {
                 return Err(Refusal::Unproven { newest, younger }.into());
             }
-            Agreement::Other(_) | Agreement::Unknown => {}
+            Agreement::DiffersAt(_) | Agreement::Unknown => {}
         }
     }
     Ok(())

@@ -25,7 +25,7 @@ fn key(name: &str) -> Key {
 fn known(listing: &Listing, damaged: &[&str]) -> ReadSoFar {
     let holds = |it: &Object| (it.key.clone(), it.key.name.last());
     ReadSoFar {
-        holds: listing.bases().map(holds).collect(),
+        actual_revisions: listing.bases().map(holds).collect(),
         damaged: damaged
             .iter()
             .map(|it| (key(it), "cut".to_owned()))
@@ -147,7 +147,7 @@ fn two_histories_require_an_explicit_base() {
         next(
             &listing,
             &known,
-            &BaseChoice::At(name.to_owned()),
+            &BaseChoice::Named(name.to_owned()),
             Loss::Refused,
         )
     };
@@ -161,7 +161,9 @@ fn two_histories_require_an_explicit_base() {
 fn base_newer_than_its_name_restores_to_latest_revision() {
     let listing = listing(&[FULL, A, B]);
     let mut known = known(&listing, &[]);
-    known.holds.insert(key(FULL), Revision::new(115).unwrap());
+    known
+        .actual_revisions
+        .insert(key(FULL), Revision::new(115).unwrap());
     let step = next(&listing, &known, &BaseChoice::Newest, Loss::Refused);
     let Ok(RestoreStep::Replay(Route { chain, lost: None })) = step else {
         panic!("{step:?}");

@@ -2,12 +2,12 @@
 //! excludes them from restores.
 //!
 //! [`decide`] sees only the listing, so it lets such a snapshot supersede the last usable chain. The caller narrows that
-//! result with the functions of this module. Neither function adds a deletion.
+//! result with this module, which adds no deletion.
 
 use std::collections::BTreeSet;
 
-use super::{ABANDONED_RETENTION, Clocks, Policy, decide};
-use crate::listing::{Listing, Object};
+use super::{Clocks, Policy, decide};
+use crate::listing::Listing;
 use crate::names::Key;
 
 /// Returns the snapshots of `listing` that may be deleted although a restore can use only those in `usable`:
@@ -43,30 +43,4 @@ pub fn deletable_despite_exclusions(
 /// Compares two snapshots in the order of a listing: by revision, and then by time.
 fn precedes(snapshot: &Key, other: &Key) -> bool {
     (snapshot.name.last(), snapshot.name.created()) < (other.name.last(), other.name.created())
-}
-
-/// Returns the snapshots to keep in case all those with unreadable tags are excluded.
-///
-/// A restore uses such snapshots, so they expire as usual and displace others. A user who grants the missing permission may
-/// then find them excluded. Therefore, `known_usable` also keeps what the policy would keep without them. That ends after
-/// [`ABANDONED_RETENTION`], because a scanner may tag every new snapshot.
-pub fn kept_in_case_of_exclusions(
-    known_usable: &Listing,
-    policy: &Policy,
-    now: Clocks,
-) -> BTreeSet<Key> {
-    // Without a full snapshot, the deltas would restore nothing.
-    if !known_usable.bases().any(Object::readable) {
-        return BTreeSet::new();
-    }
-
-    let deletions = decide(known_usable, policy, now);
-    let expired: BTreeSet<&Key> = deletions.iter().map(|deletion| &deletion.key).collect();
-    let age = |snapshot: &Object| now.earlier().duration_since(known_usable.date(snapshot));
-
-    known_usable
-        .all_snapshots()
-        .filter(|snapshot| age(snapshot) <= ABANDONED_RETENTION && !expired.contains(&snapshot.key))
-        .map(|snapshot| snapshot.key.clone())
-        .collect()
 }

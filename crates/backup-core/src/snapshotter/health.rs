@@ -14,21 +14,21 @@ pub enum Health {
     Idle,
     /// The backups are current, or the snapshotter has only just started.
     Healthy {
-        /// Time since [`State::as_of`]. `None` before the first snapshot.
+        /// Time since [`SnapshotterState::as_of`]. `None` before the first snapshot.
         age: Option<SignedDuration>,
     },
     /// The store lags by more than three delta periods or, without deltas, by two scheduled full snapshots.
     Late { age: SignedDuration },
     /// An operation failed at least twice in a row.
-    Failing { why: String },
+    Failing { message: String },
     /// Snapshots are taken, but the newest chain is unreadable.
-    Unrestorable { why: String },
+    Unrestorable { message: String },
     /// Snapshots are taken, but the store also has another history.
     Diverged(Conflict),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct State {
+pub struct SnapshotterState {
     pub health: Health,
     /// Whether this sidecar is taking snapshots.
     pub active: bool,
@@ -52,7 +52,7 @@ pub struct State {
 
 impl Health {
     /// Returns whether the backups need no attention.
-    pub fn is_good(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         match self {
             Self::Idle | Self::Healthy { .. } => true,
             Self::Late { .. }
@@ -78,7 +78,9 @@ impl fmt::Display for Health {
                 "late: backed up as of {} s ago; check the backup store and etcd",
                 age.as_secs()
             ),
-            Self::Failing { why } | Self::Unrestorable { why } => write!(f, "failing: {why}"),
+            Self::Failing { message } | Self::Unrestorable { message } => {
+                write!(f, "failing: {message}")
+            }
             Self::Diverged(conflict) => conflict.fmt(f),
         }
     }

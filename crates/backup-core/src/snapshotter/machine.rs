@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::super::history::History;
 use super::super::timeline::Conflict;
 use super::failing::{FailingOps, Moment, Op};
-use super::health::{Health, State};
+use super::health::{Health, SnapshotterState};
 use super::running::{RevisionRegressed, Running};
 use super::shared::{PendingRequest, Role, Shared};
 use super::view::StoreView;
@@ -34,7 +34,7 @@ pub struct Snapshotter<S> {
     periodic_deltas: bool,
     conflict: Option<Conflict>,
     unrestorable: Option<String>,
-    /// See [`State::incomplete`].
+    /// See [`SnapshotterState::incomplete`].
     incomplete: Option<String>,
 }
 
@@ -102,12 +102,12 @@ impl<S: Schedule> Snapshotter<S> {
         times.into_iter().filter(|it| *it > now).min()
     }
 
-    pub fn state(&self, now: Timestamp) -> State {
+    pub fn state(&self, now: Timestamp) -> SnapshotterState {
         let running = match &self.phase {
             Phase::Running(running) => Some(running.as_ref()),
             Phase::Idle | Phase::Surveying { .. } => None,
         };
-        State {
+        SnapshotterState {
             health: self.health(now),
             active: running.is_some(),
             base: running.and_then(|it| it.base.clone()),
@@ -130,11 +130,11 @@ impl<S: Schedule> Snapshotter<S> {
         let failing = |it: &&super::failing::FailingOp| it.failures >= FAILURE_THRESHOLD;
         if let Some(failure) = self.shared.failing.0.values().find(failing) {
             let why = failure.why.clone();
-            return Health::Failing { why };
+            return Health::Failing { message: why };
         }
         if let Some(why) = &self.unrestorable {
             let why = format!("the newest backup cannot be restored: {why}");
-            return Health::Unrestorable { why };
+            return Health::Unrestorable { message: why };
         }
         let age = |it: Timestamp| now.duration_since(it).max(SignedDuration::ZERO);
         let newest = as_of.unwrap_or(since);

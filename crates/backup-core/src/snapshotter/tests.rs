@@ -61,7 +61,7 @@ fn object(name: Name) -> Object {
 }
 
 fn view(objects: &[Object]) -> StoreView {
-    StoreView::of(&listing(objects))
+    StoreView::from_listing(&listing(objects))
 }
 
 fn listing(objects: &[Object]) -> Listing {

@@ -18,7 +18,7 @@ pub struct StoreView {
 }
 
 impl StoreView {
-    pub fn of(listing: &Listing) -> Self {
+    pub fn from_listing(listing: &Listing) -> Self {
         let base = listing.bases().next().cloned();
         let (covered, broken) = match listing.newest() {
             Ok(chain) => (Some(chain.to), None),

@@ -11,7 +11,7 @@ use crate::timeline_id::list;
 /// The timeline that a cluster writes. The JSON field names are a stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Standing {
+pub struct TimelineStatus {
     pub timeline: TimelineId,
     pub reason: Reason,
     pub parent: Option<TimelineId>,
@@ -66,9 +66,9 @@ fn describe_behind_store(
     )
 }
 
-impl Standing {
+impl TimelineStatus {
     /// Describes the timeline of a running cluster.
-    pub fn of(timelines: &Timelines, own: TimelineId) -> Self {
+    pub fn new(timelines: &Timelines, own: TimelineId) -> Self {
         let record = timelines.get(own).and_then(|it| it.record.as_ref());
         Self {
             timeline: own,

@@ -36,7 +36,7 @@ fn record_has_a_stable_key_and_format() {
         Prefix::parse("p").unwrap(),
         "p/timelines/2-00c0ffee.from-1000000021.json",
     );
-    let timeline = Timeline::of_record_key(&prefix, key).unwrap();
+    let timeline = Timeline::from_record_key(&prefix, key).unwrap();
     assert_eq!(
         timeline.placement,
         Placement::Shared {
@@ -49,7 +49,7 @@ fn record_has_a_stable_key_and_format() {
         "p/2.json",
         "q/timelines/2.json",
     ] {
-        assert_eq!(Timeline::of_record_key(&prefix, other), None, "{other}");
+        assert_eq!(Timeline::from_record_key(&prefix, other), None, "{other}");
     }
     let stored = serde_json::json!({
         "reason": "PointInTime", "parent": "1", "forkRevision": 11, "created": "2026-01-01T00:00:00Z",

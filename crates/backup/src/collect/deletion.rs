@@ -21,7 +21,7 @@ pub enum CollectedKind {
 
 /// The result of a garbage collection run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Round {
+pub struct CollectionSummary {
     pub deleted: BTreeMap<CollectedKind, u64>,
     pub failed: BTreeMap<CollectedKind, u64>,
     /// Number of objects skipped because they are still immutable.
@@ -32,7 +32,7 @@ pub struct Round {
     pub error: Option<StoreError>,
 }
 
-impl Round {
+impl CollectionSummary {
     pub(super) fn record(&mut self, key: &Key, result: Result<DeletionOutcome, StoreError>) {
         let kind = match (key.part, key.name.kind()) {
             (Some(_), _) => CollectedKind::Part,

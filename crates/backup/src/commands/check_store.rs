@@ -37,14 +37,14 @@ Examples:
   druid check-store s3://bucket/etcd-main --store-sse-kms-key-id alias/backups --output json")]
 pub struct Args {
     #[command(flatten)]
-    at: StoreSelection,
+    store: StoreSelection,
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
 }
 
 pub async fn run(args: Args) -> ExitCode {
-    let scratch = match open(&args.at) {
+    let scratch = match open(&args.store) {
         Ok(scratch) => scratch,
         Err(error) => return output::fail(COMMAND, &error),
     };

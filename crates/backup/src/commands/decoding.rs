@@ -41,7 +41,8 @@ impl DecodingArgs {
     pub(super) fn load(&self, command: &'static str) -> Result<Decoding, ProviderConfigError> {
         let parse = |path: &PathBuf| {
             let configuration =
-                text::kubernetes_yaml(&text::read(path).map_err(|it| it.to_string())?)?;
+                text::kubernetes_yaml(&text::read(path).map_err(|it| it.to_string())?)
+                    .map_err(|it| it.to_string())?;
             EncryptionKeys::parse(&configuration).map_err(|it| it.to_string())
         };
         let keys = match self.encryption_provider_config.clone() {

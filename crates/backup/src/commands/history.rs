@@ -39,7 +39,7 @@ Examples:
   druid history /backups/etcd-main --timeline 1 --output json")]
 pub struct Args {
     #[command(flatten)]
-    at: StoreSelection,
+    store: StoreSelection,
     /// List only keys that start with this prefix. Default: all keys.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<OsString>,
@@ -100,7 +100,7 @@ async fn list(args: Args) -> Result<ExitCode, Error> {
     {
         return Err(Error::EmptyPeriod(since));
     }
-    let input = args.at.read(&std::env::temp_dir()).await?;
+    let input = args.store.read(&std::env::temp_dir()).await?;
     if let Some(file) = input.naming.file() {
         return Err(Error::SingleSnapshot(file.to_owned()));
     }

@@ -29,7 +29,7 @@ Examples:
   druid inspect --storage-provider=S3 --store-container=bucket --store-prefix=etcd-main")]
 pub struct Args {
     #[command(flatten)]
-    at: StoreSelection,
+    store: StoreSelection,
     /// Show only this timeline.
     #[arg(long, value_name = "ID")]
     timeline: Option<TimelineSelector>,
@@ -48,7 +48,7 @@ struct Report {
 }
 
 pub async fn run(args: Args) -> ExitCode {
-    let input = match args.at.read(&std::env::temp_dir()).await {
+    let input = match args.store.read(&std::env::temp_dir()).await {
         Ok(Input {
             damage: Some(error),
             ..

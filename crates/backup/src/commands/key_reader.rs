@@ -94,7 +94,7 @@ impl KeyReader {
             runtime: &self.runtime,
             location: &self.input.location,
             listing: &self.input.listing,
-            begin: BaseChoice::Newest,
+            base_choice: BaseChoice::Newest,
             target,
             loss: Loss::Refused,
             spool: &self.directory,

@@ -96,7 +96,10 @@ async fn restored(args: Args, options: RestoreOptions) -> Result<Report, Error> 
             runtime: &runtime,
             location: &input.location,
             listing: &input.listing,
-            begin: args.base.clone().map_or(BaseChoice::Newest, BaseChoice::At),
+            base_choice: args
+                .base
+                .clone()
+                .map_or(BaseChoice::Newest, BaseChoice::Named),
             loss: if args.accept_loss {
                 Loss::Accepted
             } else {
@@ -134,7 +137,7 @@ async fn input(args: &Args, spool: &Path) -> Result<Input, Error> {
         Target::Revision(_) => Preparation::FindRevision,
         Target::Latest | Target::Time(_) => Preparation::None,
     };
-    let mut input = args.at.read_with(spool, preparation).await?;
+    let mut input = args.store.read_with(spool, preparation).await?;
     if let Some(damage) = input.damage.take() {
         return Err(damage.into());
     }

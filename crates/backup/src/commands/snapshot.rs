@@ -52,7 +52,7 @@ pub struct Args {
     #[command(flatten)]
     specified: Specified,
     #[command(flatten)]
-    at: StoreSelection,
+    store: StoreSelection,
     /// Take one snapshot, print its key and exit.
     #[arg(long, value_enum, value_name = "KIND")]
     once: Option<Once>,
@@ -166,7 +166,7 @@ async fn back_up(args: &Args) -> Result<(), Error> {
 
 impl Args {
     fn mode(&self) -> Result<Mode, Error> {
-        match (self.once, self.at.is_pipe()) {
+        match (self.once, self.store.is_pipe()) {
             (None, false) => Ok(Mode::Continuous),
             (Some(Once::Full), false) => Ok(Mode::Full),
             (Some(Once::Delta), false) => Ok(Mode::Delta),
@@ -199,16 +199,16 @@ impl Args {
     }
 
     fn open(&self) -> Result<(Location, SnapshotterOptions), Error> {
-        let flags = self.at.flags()?;
+        let flags = self.store.flags()?;
         let location = flags
             .open(&Env::of_process())
             .map_err(StoreSelectionError::from)?;
         let provider = flags.provider.ok_or(StoreSelectionError::Missing)?;
-        let (prefix, temporary) = (location.prefix.clone(), self.at.temporary().to_owned());
+        let (prefix, temporary) = (location.prefix.clone(), self.store.temporary().to_owned());
         let options = self
             .snapshots
             .options(provider, prefix, temporary, clock::now())?;
-        self.at.warn_unused();
+        self.store.warn_unused();
         Ok((location, options))
     }
 }

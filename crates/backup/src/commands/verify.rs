@@ -50,7 +50,7 @@ Examples:
   druid verify --storage-provider=Local --store-container=/backups --store-prefix=etcd-main")]
 pub struct Args {
     #[command(flatten)]
-    at: StoreSelection,
+    store: StoreSelection,
     /// Directory with space for two uncompressed databases. Default: the system's temporary directory.
     #[arg(long, value_name = "DIR")]
     temp_dir: Option<PathBuf>,
@@ -123,7 +123,7 @@ pub async fn run(args: Args) -> ExitCode {
 async fn restore_test(args: &Args) -> Result<VerificationResult, VerifyError> {
     let clients = args.cluster.clients()?;
     let directory = args.temp_dir.clone().unwrap_or_else(std::env::temp_dir);
-    let input = args.at.read(&directory).await?;
+    let input = args.store.read(&directory).await?;
     let listing = input.listing.select(args.timeline, None)?;
     Ok(compare::run(clients, input.location, listing, directory).await)
 }
@@ -147,7 +147,7 @@ async fn verify(args: &Args) -> Result<(Inventory, Naming), VerifyError> {
         listing,
         naming,
         ..
-    } = args.at.read(&directory).await?;
+    } = args.store.read(&directory).await?;
     let (runtime, timeline, newest) = (Handle::current(), args.timeline, args.newest);
     let scope = move |listing| {
         let listing = inventory::only_timeline(listing, timeline)?;
@@ -208,7 +208,7 @@ fn read_all(
         let mut known = survey(runtime, location, &timeline, directory, &meter)?;
         let read = timeline.without(|key| known.skipped.contains_key(key));
         compare_overlaps(runtime, location, &read, &mut known, directory)?;
-        all.holds.extend(known.holds);
+        all.actual_revisions.extend(known.actual_revisions);
         all.compacted.extend(known.compacted);
         all.damaged.extend(known.damaged);
         all.skipped.extend(known.skipped);

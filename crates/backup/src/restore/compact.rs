@@ -63,7 +63,12 @@ pub fn compact(
         source: error,
     };
     let file = tempfile::tempfile_in(source.spool).map_err(disk)?;
-    let replayed = database::replay(source, &Plan::nobody().compacted(None), &file, progress)?;
+    let replayed = database::replay(
+        source,
+        &Plan::without_members().compacted(None),
+        &file,
+        progress,
+    )?;
     if timeline.is_unclaimed() {
         // The snapshot of a restore is compacted already, and another would pass for that of a running cluster.
         let object = replayed.chain.base.clone();

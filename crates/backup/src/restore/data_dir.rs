@@ -144,7 +144,7 @@ pub(super) fn plan(identity: &Identity) -> Plan {
     Plan {
         members: members::rows(cluster).into_iter().collect(),
         raise_index_above: Some(0),
-        ..Plan::nobody()
+        ..Plan::without_members()
     }
 }
 

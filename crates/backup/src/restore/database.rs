@@ -148,7 +148,7 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
 ) -> Result<(Replayed, T), RestoreError> {
     let request = RestoreRequest::new(
         source.listing,
-        &source.begin,
+        &source.base_choice,
         source.target,
         source.loss,
         clock::now(),

@@ -92,7 +92,9 @@ impl<'a> Evidence<'a> {
         let base = base.map_err(|error| (object.key.clone(), error))?;
         let compacted = compaction_revision(Database::of(&base.file))
             .map_err(|error| unreadable_database(object, error))?;
-        self.known.holds.insert(object.key.clone(), base.holds);
+        self.known
+            .actual_revisions
+            .insert(object.key.clone(), base.holds);
         self.known.compacted.insert(object.key.clone(), compacted);
         Ok(base)
     }

@@ -59,7 +59,8 @@ impl Keyspace {
             open: &open,
             finish: &finish,
         };
-        let (replayed, keyspace) = replay_into(source, &Plan::nobody(), &output, progress)?;
+        let (replayed, keyspace) =
+            replay_into(source, &Plan::without_members(), &output, progress)?;
         Ok((replayed.point, replayed.time_warning, keyspace))
     }
 

@@ -14,7 +14,7 @@ pub struct RestoreSource<'a> {
     pub runtime: &'a Handle,
     pub location: &'a Location,
     pub listing: &'a Listing,
-    pub begin: BaseChoice,
+    pub base_choice: BaseChoice,
     pub target: Target,
     pub loss: Loss,
     /// A directory with space for one uncompressed full snapshot.

@@ -65,7 +65,7 @@ fn note(
     let key = object.key.clone();
     match (known.as_mut(), found) {
         (Ok(known), Ok(ObjectCheck::Whole(Some(holds)))) => {
-            known.holds.insert(key, holds);
+            known.actual_revisions.insert(key, holds);
         }
         (Ok(known), Ok(ObjectCheck::Damaged(why))) => {
             known.damaged.insert(key, why);

@@ -121,11 +121,11 @@ impl Fixture {
     fn restore_with(
         &self,
         loss: Loss,
-        begin: BaseChoice,
+        base_choice: BaseChoice,
     ) -> Result<RestoredDatabase, RestoreError> {
         self.source(&self.listing(), Target::Latest, |source| {
             self.replay(&RestoreSource {
-                begin,
+                base_choice,
                 loss,
                 ..source
             })
@@ -146,7 +146,7 @@ impl Fixture {
             runtime: self.runtime.handle(),
             location: &self.location(),
             listing,
-            begin: BaseChoice::Newest,
+            base_choice: BaseChoice::Newest,
             target,
             loss: Loss::Refused,
             spool: self.root.path(),
@@ -158,7 +158,7 @@ impl Fixture {
         reason = "the error is what is tested, not the disk"
     )]
     fn replay(&self, source: &RestoreSource<'_>) -> Result<RestoredDatabase, RestoreError> {
-        let plan = Plan::nobody();
+        let plan = Plan::without_members();
         let file = tempfile::tempfile_in(self.root.path()).unwrap();
         let replayed = database::replay(source, &plan, &file, &Unobserved)?;
         Ok(RestoredDatabase { replayed, file })

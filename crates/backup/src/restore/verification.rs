@@ -214,7 +214,7 @@ impl Run<'_> {
             runtime: &self.runtime,
             location: &test.location,
             listing: &test.listing,
-            begin: BaseChoice::Newest,
+            base_choice: BaseChoice::Newest,
             target: Target::Latest,
             loss: Loss::Refused,
             spool: &test.scratch,
@@ -222,7 +222,7 @@ impl Run<'_> {
         let (plan, watchdog) = (
             Plan {
                 retained,
-                ..Plan::nobody()
+                ..Plan::without_members()
             },
             Watchdog::new(self),
         );

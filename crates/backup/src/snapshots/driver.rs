@@ -13,9 +13,10 @@ use druid_backup_core::history::Fingerprint;
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::{Key, Name, UnixSeconds};
 use druid_backup_core::snapshotter::{
-    Action, Answer, Event, FullSnapshotReason, Lease, RequestedSnapshot, Sealed, Snapshotter, State,
+    Action, Answer, Event, FullSnapshotReason, Lease, RequestedSnapshot, Sealed, Snapshotter,
+    SnapshotterState,
 };
-use druid_backup_core::timeline::{Standing, TimelineId};
+use druid_backup_core::timeline::{TimelineId, TimelineStatus};
 use druid_common::clock::now;
 use druid_common::schedule::CronSchedule;
 use druid_etcd::Client;
@@ -35,7 +36,7 @@ use tokio::time::Instant;
 use super::survey::{ETCD_CALL_TIMEOUT, OwnTimeline, SurveyError};
 use super::{Etcd, Leadership, Leases, Notice, Order, SnapshotterOptions};
 use crate::capture::{self, Capture, CaptureEvent, Command, SealedFile};
-use crate::collect::{Collector, Round};
+use crate::collect::{CollectionSummary, Collector};
 use crate::full::{self, FullError};
 use audit::{AuditReport, Baseline};
 use delta_upload::{DeltaUploadError, upload_delta};
@@ -49,7 +50,7 @@ pub(super) struct Driver {
     options: SnapshotterOptions,
     etcd: Etcd,
     location: Location,
-    state: watch::Sender<State>,
+    state: watch::Sender<SnapshotterState>,
     leases: watch::Sender<Leases>,
     notices: broadcast::Sender<Notice>,
     completion_sender: mpsc::Sender<(TaskId, Completion)>,
@@ -69,7 +70,7 @@ pub(super) struct Driver {
     compares_history: bool,
     /// Set from a successful survey until the next [`Action::CancelAll`].
     own: Option<Arc<OwnTimeline>>,
-    standing: watch::Sender<Option<Standing>>,
+    standing: watch::Sender<Option<TimelineStatus>>,
     /// A timeline that the next survey must leave to another writer.
     disputed: Option<TimelineId>,
     next_audit: Instant,
@@ -127,7 +128,7 @@ enum Completion {
     ),
     Delta(u64, Result<Object, DeltaUploadError>, Duration),
     Revision(Result<Revision, RevisionError>),
-    Collected(Result<Round, StoreError>),
+    Collected(Result<CollectionSummary, StoreError>),
 }
 
 /// Why etcd's revision is unknown.
@@ -189,7 +190,12 @@ impl Driver {
         }
     }
 
-    pub(super) fn subscribe(&self) -> (watch::Receiver<State>, watch::Receiver<Option<Standing>>) {
+    pub(super) fn subscribe(
+        &self,
+    ) -> (
+        watch::Receiver<SnapshotterState>,
+        watch::Receiver<Option<TimelineStatus>>,
+    ) {
         (self.state.subscribe(), self.standing.subscribe())
     }
 
@@ -235,8 +241,8 @@ impl Driver {
 
     fn order(&mut self, order: Order) -> Option<Event> {
         Some(match order {
-            Order::Lead(Leadership::Led) => Event::BecameLeader,
-            Order::Lead(Leadership::Deposed) => Event::BecameFollower,
+            Order::Lead(Leadership::Leader) => Event::BecameLeader,
+            Order::Lead(Leadership::Follower) => Event::BecameFollower,
             Order::Lead(Leadership::Unknown) => Event::LeaderUnknown,
             Order::Corrupt(key) => corrupt(&key),
             Order::Ask {
@@ -385,7 +391,7 @@ impl Driver {
             Completion::Full(outcome, auth, took) => self.on_full(outcome, auth, took),
             Completion::Delta(id, outcome, took) => self.on_delta(id, outcome, took),
             Completion::Collected(round) => {
-                if let Ok(Round {
+                if let Ok(CollectionSummary {
                     corrupt_base: Some(key),
                     ..
                 }) = &round

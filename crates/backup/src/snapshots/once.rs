@@ -1,7 +1,7 @@
 //! Takes a single full snapshot on the cluster's timeline, without the snapshotter.
 
 use druid_backup_core::listing::Object;
-use druid_backup_core::timeline::Standing;
+use druid_backup_core::timeline::TimelineStatus;
 use druid_etcd::Client;
 use druid_store::location::Location;
 use thiserror::Error;
@@ -26,7 +26,7 @@ pub(crate) async fn full_once(
     client: &Client,
     location: &Location,
     is_final: bool,
-) -> Result<(Object, Standing), OnceError> {
+) -> Result<(Object, TimelineStatus), OnceError> {
     let surveyor = Surveyor::new(options, client.clone(), location.clone());
     let (listing, listed) = surveyor.list().await?;
     location
@@ -54,6 +54,6 @@ pub(crate) async fn full_once(
     let listing = listing.with_snapshot(object.clone());
     Ok((
         object,
-        Standing::of(listing.timelines(), listing.timeline().id),
+        TimelineStatus::new(listing.timelines(), listing.timeline().id),
     ))
 }

@@ -293,7 +293,10 @@ impl Surveyor {
         // The base is the oldest snapshot of its chain, so a lifecycle rule reaches it first.
         let base = listing.tail().0?;
         if let Err(error) = self.location.store.get(&base.key.to_string(), 0..1).await
-            && matches!(error.kind, ErrorKind::Archived(_) | ErrorKind::Rejected(_))
+            && matches!(
+                error.kind,
+                ErrorKind::Archived(_) | ErrorKind::Rejected(_) | ErrorKind::MissingSegment
+            )
         {
             return Some(error.to_string());
         }

@@ -147,7 +147,7 @@ mod timing {
         options.prefix = location.prefix.clone();
         options.config.delta_limit = 4000;
         let (handle, task) = start(options, always(&etcd), Arc::clone(&location.store));
-        handle.lead(Leadership::Led).await;
+        handle.set_leadership(Leadership::Leader).await;
         let mut state = handle.state();
         let based = state.wait_for(|it| it.base.is_some());
         tokio::time::timeout(TIMEOUT, based).await.unwrap().unwrap();
@@ -179,7 +179,7 @@ mod timing {
 
         mute.store(false, Ordering::SeqCst);
         let last = put(&etcd, "last", "x").await;
-        let healthy = state.wait_for(|it| it.health.is_good());
+        let healthy = state.wait_for(|it| it.health.is_healthy());
         tokio::time::timeout(TIMEOUT, healthy)
             .await
             .unwrap()

@@ -7,7 +7,7 @@ use druid_store::location::Location;
 use jiff::Timestamp;
 
 use super::*;
-use crate::collect::{CollectedKind, Collector, Round};
+use crate::collect::{CollectedKind, CollectionSummary, Collector};
 
 const FULL: &[u8] =
     include_bytes!("../../../../druid/tests/data/store/v2/Full-00000000-00000101-1795355041.gz");
@@ -34,11 +34,11 @@ fn store() -> (TempDir, Failing) {
     (root, failing)
 }
 
-async fn round(store: &Failing) -> Round {
+async fn round(store: &Failing) -> CollectionSummary {
     try_round(store).await.unwrap()
 }
 
-async fn try_round(store: &Failing) -> Result<Round, StoreError> {
+async fn try_round(store: &Failing) -> Result<CollectionSummary, StoreError> {
     collector().run(&location(store), now()).await
 }
 
@@ -70,7 +70,7 @@ async fn expired_snapshots_are_deleted_and_counted() {
     let counted = [(CollectedKind::Full, 6), (CollectedKind::Delta, 7)];
     assert_eq!(deleted.deleted, BTreeMap::from(counted));
     assert_eq!((deleted.error, left(&store).await), (None, 3));
-    assert_eq!(round(&store).await, Round::default());
+    assert_eq!(round(&store).await, CollectionSummary::default());
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn immutable_objects_are_skipped() {
 async fn excluded_snapshots_do_not_displace_the_chain_that_a_restore_needs() {
     let (_root, mut store) = store();
     store.excluded = Some(vec!["Full-"]);
-    assert_eq!(round(&store).await, Round::default());
+    assert_eq!(round(&store).await, CollectionSummary::default());
 
     store.excluded = Some(vec!["-00000010-", "-00000070-", "-00000080-"]);
     round(&store).await;
@@ -224,7 +224,7 @@ async fn marks_are_not_requested_if_nothing_has_expired() {
     let (_root, mut store) = store();
     round(&store).await;
     store.excluded = None;
-    assert_eq!(round(&store).await, Round::default());
+    assert_eq!(round(&store).await, CollectionSummary::default());
 }
 
 #[tokio::test]

@@ -1,11 +1,14 @@
 //! Timelines and auth changes, with the snapshotter on real etcd.
 
-use druid_backup_core::timeline::{Conflict, Reason, Standing, TimelineId};
+use druid_backup_core::timeline::{Conflict, Reason, TimelineId, TimelineStatus};
 
 use super::*;
 
 /// Waits until the snapshotter's timeline satisfies a condition.
-async fn standing(handle: &SnapshotterHandle, wanted: impl Fn(&Standing) -> bool) -> Standing {
+async fn standing(
+    handle: &SnapshotterHandle,
+    wanted: impl Fn(&TimelineStatus) -> bool,
+) -> TimelineStatus {
     let mut standing = handle.standing();
     let found = standing.wait_for(|it| it.as_ref().is_some_and(&wanted));
     let found = tokio::time::timeout(TIMEOUT, found).await.unwrap().unwrap();
@@ -76,7 +79,7 @@ async fn two_writers_of_one_timeline_separate_and_report_each_other() {
         always(&etcd),
         Arc::new(first.failing.clone()),
     );
-    second.lead(Leadership::Led).await;
+    second.set_leadership(Leadership::Leader).await;
     assert_eq!(
         standing(&second, |_| true).await.timeline,
         TimelineId::INITIAL
@@ -172,7 +175,7 @@ async fn an_archived_base_is_reported_and_replaced_at_most_twice() {
     );
     assert_eq!(it.listing().await.bases().count(), 3);
     it.failing.archives.store(false, Ordering::SeqCst);
-    tokio::time::timeout(TIMEOUT, state.wait_for(|it| it.health.is_good()))
+    tokio::time::timeout(TIMEOUT, state.wait_for(|it| it.health.is_healthy()))
         .await
         .unwrap()
         .unwrap();

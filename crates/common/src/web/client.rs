@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use druid_util::lines::excerpt;
+use druid_util::routes::ERROR_CODE_HEADER;
 use http::{Request, StatusCode};
 use http_body_util::Full;
 use hyper::body::Bytes;
@@ -70,6 +71,8 @@ impl Pool {
 pub struct HttpResponse {
     pub status: StatusCode,
     pub content_type: Option<http::HeaderValue>,
+    /// The value of [`ERROR_CODE_HEADER`].
+    pub error_code: Option<String>,
     pub body: Bytes,
 }
 
@@ -267,9 +270,11 @@ impl HttpClient {
 
     async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<HttpResponse, BoxError> {
         let (head, body) = self.pool.request(request).await?.into_parts();
+        let code = head.headers.get(ERROR_CODE_HEADER);
         Ok(HttpResponse {
             status: head.status,
             content_type: head.headers.get(http::header::CONTENT_TYPE).cloned(),
+            error_code: code.and_then(|it| it.to_str().ok()).map(str::to_owned),
             body: body_budget::collect(body, MAX_BODY).await?,
         })
     }

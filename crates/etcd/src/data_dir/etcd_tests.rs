@@ -9,7 +9,7 @@ use druid_etcd_format::bolt::{PageSize, Sink as _, Writer, walk};
 use druid_etcd_format::data_dir::wal_read::End;
 use druid_etcd_format::data_dir::{Identity, InitialCluster, members};
 use druid_etcd_format::mvcc::{bucket, meta};
-use druid_sidecar_core::initialize::{Data, OnDemand, Probe};
+use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe};
 use nix::sys::signal::Signal;
 
 use super::tests::now;
@@ -120,7 +120,7 @@ fn restore(cluster: &Cluster, node: &Node, source: &Source) -> DataDir {
     building.finish(&identity).unwrap().swap_in(now()).unwrap();
 
     let inspection = dir.inspect(&[Probe::Log, Probe::Deep]).unwrap();
-    let Data::Readable {
+    let LocalData::Readable {
         database,
         log,
         deep,
@@ -154,7 +154,7 @@ async fn they_start(release: Release, count: usize, source: &Source) {
         let hash = etcd.hash_kv(source.hash.revision, D).await.unwrap();
         assert_eq!(hash, source.hash, "{release:?} of {count}");
         assert!(etcd.lease_keep_alive_once(source.lease, D).await.unwrap() > 0);
-        assert_eq!(dir.inspect(&[]).unwrap().data, Data::Locked);
+        assert_eq!(dir.inspect(&[]).unwrap().data, LocalData::Locked);
     }
     let initial = InitialCluster::parse(&cluster.initial(), cluster.token()).unwrap();
     let expected: Vec<_> = initial
@@ -185,7 +185,7 @@ async fn they_start(release: Release, count: usize, source: &Source) {
     }
     for dir in &dirs {
         let inspection = dir.inspect(&[Probe::Log, Probe::Deep]).unwrap();
-        let Data::Readable {
+        let LocalData::Readable {
             log: OnDemand::Found(newest),
             deep,
             ..
@@ -242,7 +242,7 @@ fn used(path: &Path) -> usize {
 
 fn newest(dir: &DataDir) -> OnDemand<i64> {
     let data = dir.inspect(&[Probe::Log]).unwrap().data;
-    let Data::Readable { log, .. } = data else {
+    let LocalData::Readable { log, .. } = data else {
         panic!("{data:?}");
     };
     match log {
@@ -301,7 +301,7 @@ async fn torn_and_corrupt_wals_are_classified_as_by_etcd() {
     assert_eq!(newest(&dir), OnDemand::Found(last));
     file.write_all_at(&vec![0; to - from], from as u64).unwrap();
     let inspection = dir.inspect(&[Probe::Log]).unwrap();
-    let Data::Readable { database, log, .. } = inspection.data else {
+    let LocalData::Readable { database, log, .. } = inspection.data else {
         panic!("{inspection:?}");
     };
     match log {

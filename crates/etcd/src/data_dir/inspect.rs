@@ -19,7 +19,7 @@ use druid_etcd_format::data_dir::wal_read::{
 };
 use druid_etcd_format::mvcc::bucket;
 use druid_sidecar_core::continuity::{LocalHistory, pending};
-use druid_sidecar_core::initialize::{Data, OnDemand, Probe};
+use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe};
 use druid_upgrade::etcd::member::MemberId;
 use nix::fcntl::FlockArg;
 use thiserror::Error;
@@ -29,7 +29,7 @@ use super::{DataDir, DataDirError, database_of, is_absent, snap_dir, wal_dir};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
     /// The input for the start decision.
-    pub data: Data,
+    pub data: LocalData,
     /// Set if the WAL was read and is intact.
     pub log: Option<WalSummary>,
 }
@@ -59,17 +59,14 @@ pub enum MembershipHistory {
 const WAL_HEAD_BYTES: u64 = 64 << 10;
 
 /// Why an inspection stopped.
-pub(super) enum Stop {
+#[derive(Debug, thiserror::Error)]
+pub enum ReadFailure {
     /// The data is corrupt.
+    #[error("{0}")]
     Broken(String),
     /// The data could not be read.
-    Failed(DataDirError),
-}
-
-impl From<DataDirError> for Stop {
-    fn from(error: DataDirError) -> Self {
-        Self::Failed(error)
-    }
+    #[error(transparent)]
+    Failed(#[from] DataDirError),
 }
 
 /// The file names in a directory, or `None` if it does not exist.
@@ -86,34 +83,34 @@ impl DataDir {
                 let path = self.path.clone();
                 return Err(DataDirError::NotADirectory { path });
             }
-            Err(error) if is_absent(&error) => return seen(Data::Absent),
+            Err(error) if is_absent(&error) => return seen(LocalData::Absent),
             Err(error) => return Err(DataDirError::io(&self.path)(error)),
         }
         let _held = match self.hold(FlockArg::LockSharedNonblock) {
             Ok(held) => held,
-            Err(DataDirError::Locked { .. }) => return seen(Data::Locked),
+            Err(DataDirError::Locked { .. }) => return seen(LocalData::Locked),
             Err(error) => return Err(error),
         };
         match self.inspect_files(probes) {
             Ok(inspection) => Ok(inspection),
-            Err(Stop::Broken(why)) => seen(Data::Broken(why)),
-            Err(Stop::Failed(error)) => Err(error),
+            Err(ReadFailure::Broken(why)) => seen(LocalData::Broken(why)),
+            Err(ReadFailure::Failed(error)) => Err(error),
         }
     }
 
-    fn inspect_files(&self, probes: &[Probe]) -> Result<Inspection, Stop> {
+    fn inspect_files(&self, probes: &[Probe]) -> Result<Inspection, ReadFailure> {
         let snaps = names(&snap_dir(&self.path))?;
         let segments = names(&wal_dir(&self.path))?;
         let database = read_database(&database_of(&self.path), Depth::LastRow)?;
         let Some(segments) = segments.filter(|names| has_segment(names)) else {
             return match database {
-                Some(database) if !database.is_fresh() => Err(Stop::Broken(format!(
+                Some(database) if !database.is_fresh() => Err(ReadFailure::Broken(format!(
                     "the database is at revision {}, but there is no WAL",
                     database.revision
                 ))),
                 // The first start was interrupted.
                 Some(_) | None => Ok(Inspection {
-                    data: Data::Incomplete,
+                    data: LocalData::Incomplete,
                     log: None,
                 }),
             };
@@ -139,7 +136,7 @@ impl DataDir {
             OnDemand::Broken(why) => (OnDemand::Broken(why), None),
             OnDemand::NotYet => (OnDemand::NotYet, None),
         };
-        let data = Data::Readable {
+        let data = LocalData::Readable {
             database: database.revision,
             // The full validation also reads the WAL, so its revision is reported for either probe.
             log: newest,
@@ -154,14 +151,14 @@ impl DataDir {
         segments: &[String],
         snaps: &[String],
         database: &Database,
-    ) -> Result<(Revision, WalSummary), Stop> {
+    ) -> Result<(Revision, WalSummary), ReadFailure> {
         let segments = self.segments(segments)?;
         let overview = overview(&segments).map_err(|error| self.stop(error))?;
         let start = self.start(snaps, &overview)?;
         let tail: Tail = tail(&segments, start).map_err(|error| self.stop(error))?;
         let received = snaps.contains(&format!("{:016x}.snap.db", start.index));
         let newest = newest_revision(database, &tail, received);
-        let (newest, pending) = newest.map_err(|why| Stop::Broken(why.to_string()))?;
+        let (newest, pending) = newest.map_err(|why| ReadFailure::Broken(why.to_string()))?;
         let summary = WalSummary {
             member: overview.member,
             cluster: overview.cluster,
@@ -172,12 +169,12 @@ impl DataDir {
     }
 
     /// Returns whether the member was ever part of a cluster. Safe while etcd runs.
-    pub fn past(&self) -> Result<MembershipHistory, DataDirError> {
+    pub fn membership_history(&self) -> Result<MembershipHistory, DataDirError> {
         // Read the database before the WAL, the order in which etcd creates them.
         let fresh = match read_database(&database_of(&self.path), Depth::LastRow) {
             Ok(database) => database.is_none_or(|it| it.is_fresh()),
-            Err(Stop::Broken(_)) => false,
-            Err(Stop::Failed(error)) => return Err(error),
+            Err(ReadFailure::Broken(_)) => false,
+            Err(ReadFailure::Failed(error)) => return Err(error),
         };
         let segments = names(&wal_dir(&self.path))?.unwrap_or_default();
         let segments: Vec<_> = segments.iter().filter(|name| is_segment(name)).collect();
@@ -211,7 +208,7 @@ impl DataDir {
     }
 
     /// Returns the last revision that is only in the WAL.
-    fn pending_revision(&self) -> Result<Option<Fingerprint>, Stop> {
+    fn pending_revision(&self) -> Result<Option<Fingerprint>, ReadFailure> {
         let read = |path: &Path| {
             read_database(path, Depth::LastRow).map(|it| it.unwrap_or_else(Database::none))
         };
@@ -228,7 +225,7 @@ impl DataDir {
         let database = read(&path)?;
         let entries = self.entries_after(database.applied)?;
         pending::last_revision(open_database(&path)?, database.revision, &entries.writes())
-            .map_err(|error| Stop::Broken(error.to_string()))
+            .map_err(|error| ReadFailure::Broken(error.to_string()))
     }
 
     /// Returns whether the database or the WAL reaches a revision, or `None` without usable data. Safe while etcd runs.
@@ -237,7 +234,7 @@ impl DataDir {
             if self.database_revision()? >= revision {
                 return Ok(Some(true));
             }
-            let Data::Readable {
+            let LocalData::Readable {
                 log: OnDemand::Found(reached),
                 ..
             } = self.inspect_files(&[Probe::Log])?.data
@@ -249,7 +246,7 @@ impl DataDir {
         Ok(found?.flatten())
     }
 
-    fn database_revision(&self) -> Result<Revision, Stop> {
+    fn database_revision(&self) -> Result<Revision, ReadFailure> {
         let database = read_database(&database_of(&self.path), Depth::LastRow)?;
         Ok(database.map_or(Revision::FIRST, |it| it.revision))
     }
@@ -280,7 +277,7 @@ impl DataDir {
     pub(super) fn segments(
         &self,
         names: &[String],
-    ) -> Result<Segments<impl Fn(SegmentName) -> OpenSegment>, Stop> {
+    ) -> Result<Segments<impl Fn(SegmentName) -> OpenSegment>, ReadFailure> {
         let dir = wal_dir(&self.path);
         let names = names.iter().filter_map(|name| SegmentName::parse(name));
         let segments = Segments::new(names.collect(), move |name: SegmentName| {
@@ -291,9 +288,9 @@ impl DataDir {
         segments.map_err(|damage| self.stop(damage.into()))
     }
 
-    pub(super) fn stop(&self, error: WalError) -> Stop {
+    pub(super) fn stop(&self, error: WalError) -> ReadFailure {
         match error {
-            WalError::Damage(damage) => Stop::Broken(format!("WAL: {damage}")),
+            WalError::Damage(damage) => ReadFailure::Broken(format!("WAL: {damage}")),
             WalError::Read { segment, source } => {
                 DataDirError::io(&wal_dir(&self.path).join(segment.to_string()))(source).into()
             }
@@ -308,12 +305,12 @@ impl DataDir {
         let _held = self.hold(FlockArg::LockSharedNonblock)?;
         match self.read_raft_state() {
             Ok(state) => Ok(state),
-            Err(Stop::Broken(why)) => Err(RaftStateError::Broken(why)),
-            Err(Stop::Failed(error)) => Err(RaftStateError::DataDir(error)),
+            Err(ReadFailure::Broken(why)) => Err(RaftStateError::Broken(why)),
+            Err(ReadFailure::Failed(error)) => Err(RaftStateError::DataDir(error)),
         }
     }
 
-    fn read_raft_state(&self) -> Result<Option<RaftState>, Stop> {
+    fn read_raft_state(&self) -> Result<Option<RaftState>, ReadFailure> {
         let segments = names(&wal_dir(&self.path))?;
         let Some(segments) = segments.filter(|names| has_segment(names)) else {
             return Ok(None);
@@ -329,7 +326,11 @@ impl DataDir {
 
     /// Returns the position of the `.snap` file that etcd would start from: the latest intact one that is recorded and
     /// committed in the WAL. Without such a file, returns index 0.
-    pub(super) fn start(&self, snaps: &[String], overview: &Overview) -> Result<Position, Stop> {
+    pub(super) fn start(
+        &self,
+        snaps: &[String],
+        overview: &Overview,
+    ) -> Result<Position, ReadFailure> {
         let named = snaps
             .iter()
             .filter_map(|name| Some((position_of_name(name)?, name)));
@@ -360,21 +361,21 @@ pub enum RaftStateError {
 pub(super) type OpenSegment = io::Result<(File, u64)>;
 
 /// Converts corruption into a probe result. Only I/O failures remain errors.
-fn on_demand<T>(answer: Result<T, Stop>) -> Result<OnDemand<T>, DataDirError> {
+fn on_demand<T>(answer: Result<T, ReadFailure>) -> Result<OnDemand<T>, DataDirError> {
     match answer {
         Ok(found) => Ok(OnDemand::Found(found)),
-        Err(Stop::Broken(why)) => Ok(OnDemand::Broken(why)),
-        Err(Stop::Failed(error)) => Err(error),
+        Err(ReadFailure::Broken(why)) => Ok(OnDemand::Broken(why)),
+        Err(ReadFailure::Failed(error)) => Err(error),
     }
 }
 
 pub(super) fn unless_corrupt<T>(
-    read: impl FnOnce() -> Result<T, Stop>,
+    read: impl FnOnce() -> Result<T, ReadFailure>,
 ) -> Result<Option<T>, DataDirError> {
     match read() {
         Ok(found) => Ok(Some(found)),
-        Err(Stop::Broken(_)) => Ok(None),
-        Err(Stop::Failed(error)) => Err(error),
+        Err(ReadFailure::Broken(_)) => Ok(None),
+        Err(ReadFailure::Failed(error)) => Err(error),
     }
 }
 
@@ -414,7 +415,7 @@ pub(super) enum Depth {
 pub(super) fn read_members<T>(
     path: &Path,
     read: impl Fn(&[u8], &[u8]) -> Option<T>,
-) -> Result<Vec<T>, Stop> {
+) -> Result<Vec<T>, ReadFailure> {
     let Some(file) = open_database(path)? else {
         return Ok(Vec::new());
     };
@@ -438,7 +439,7 @@ fn members<T>(
 }
 
 /// Opens the database. Returns `None` if the file is missing or empty, which etcd treats alike.
-pub(super) fn open_database(path: &Path) -> Result<Option<FileAt>, Stop> {
+pub(super) fn open_database(path: &Path) -> Result<Option<FileAt>, ReadFailure> {
     let file = match FileAt::open(path) {
         Ok(file) => file,
         Err(error) if is_absent(&error) => return Ok(None),
@@ -447,16 +448,16 @@ pub(super) fn open_database(path: &Path) -> Result<Option<FileAt>, Stop> {
     Ok((druid_etcd_format::bolt::ReadAt::size(&file) > 0).then_some(file))
 }
 
-pub(super) fn unreadable(path: &Path, error: WalkError<io::Error, RowDamage>) -> Stop {
+pub(super) fn unreadable(path: &Path, error: WalkError<io::Error, RowDamage>) -> ReadFailure {
     match error {
         WalkError::Read(error) => DataDirError::io(path)(error).into(),
-        WalkError::Damage(damage) => Stop::Broken(format!("database: {damage}")),
-        WalkError::Visit(damage) => Stop::Broken(format!("database: {damage}")),
+        WalkError::Damage(damage) => ReadFailure::Broken(format!("database: {damage}")),
+        WalkError::Visit(damage) => ReadFailure::Broken(format!("database: {damage}")),
     }
 }
 
 /// Reads the database. Returns `None` if the file is missing or empty.
-pub(super) fn read_database(path: &Path, depth: Depth) -> Result<Option<Database>, Stop> {
+pub(super) fn read_database(path: &Path, depth: Depth) -> Result<Option<Database>, ReadFailure> {
     let Some(file) = open_database(path)? else {
         return Ok(None);
     };

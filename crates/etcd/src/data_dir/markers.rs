@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 
 use druid_sidecar_core::continuity::TaskHold;
-use druid_sidecar_core::recovery::Memory;
+use druid_sidecar_core::recovery::OrderRecord;
 use druid_sidecar_core::shared::VolumeRecord;
 use jiff::Timestamp;
 
@@ -26,15 +26,15 @@ const LEASE_UID: &str = "lease_uid";
 impl DataDir {
     /// Returns the last order that was started or completed. An invalid file counts as no order, because it is safe to
     /// repeat an order that is still in effect.
-    pub fn recovered(&self) -> Result<Option<Memory>, DataDirError> {
+    pub fn order_record(&self) -> Result<Option<OrderRecord>, DataDirError> {
         Ok(self
             .read_record(RECOVERED)?
-            .and_then(|it| Memory::parse(&it).ok()))
+            .and_then(|it| OrderRecord::parse(&it).ok()))
     }
 
     /// Records a started or completed order.
-    pub fn remember(&self, memory: &Memory) -> Result<(), DataDirError> {
-        self.write(RECOVERED, &memory.to_text())
+    pub fn record_order(&self, record: &OrderRecord) -> Result<(), DataDirError> {
+        self.write(RECOVERED, &record.to_text())
     }
 
     /// Returns whether the member was put on hold and has not been released since.
@@ -44,7 +44,7 @@ impl DataDir {
     }
 
     /// Records or clears a hold.
-    pub fn remember_held(&self, held: bool) -> Result<(), DataDirError> {
+    pub fn set_held(&self, held: bool) -> Result<(), DataDirError> {
         if held == self.held()? {
             return Ok(());
         }
@@ -66,7 +66,7 @@ impl DataDir {
     }
 
     /// Records the end of a [`TaskHold::Current`].
-    pub fn remember_release(&self, time: Timestamp) -> Result<(), DataDirError> {
+    pub fn record_release(&self, time: Timestamp) -> Result<(), DataDirError> {
         self.write(RELEASED, &time.to_string())
     }
 
@@ -76,7 +76,7 @@ impl DataDir {
     }
 
     /// Adds a comparison with the store to the hold. Data stays current for its task, whose seed extends the store.
-    pub fn remember_held_while(&self, task: &str, is_current: bool) -> Result<(), DataDirError> {
+    pub fn record_hold_comparison(&self, task: &str, is_current: bool) -> Result<(), DataDirError> {
         let recorded = self.held_while_current()?;
         match recorded.as_deref() {
             Some(recorded) if recorded == task => Ok(()),
@@ -93,7 +93,7 @@ impl DataDir {
             .map(|it| serde_json::from_str(&it).unwrap_or_default()))
     }
 
-    pub fn remember_shared(&self, record: Option<&VolumeRecord>) -> Result<(), DataDirError> {
+    pub fn record_shared_cluster(&self, record: Option<&VolumeRecord>) -> Result<(), DataDirError> {
         match record {
             _ if record == self.shared()?.as_ref() => Ok(()),
             Some(record) => self.write(SHARED, &serde_json::json!(record).to_string()),
@@ -105,7 +105,7 @@ impl DataDir {
         self.read_record(LEASE_UID)
     }
 
-    pub fn remember_lease_uid(&self, uid: Option<&str>) -> Result<(), DataDirError> {
+    pub fn record_lease_uid(&self, uid: Option<&str>) -> Result<(), DataDirError> {
         match uid {
             _ if uid == self.lease_uid()?.as_deref() => Ok(()),
             Some(uid) => self.write(LEASE_UID, uid),

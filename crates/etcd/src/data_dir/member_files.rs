@@ -12,7 +12,7 @@ use druid_etcd_format::data_dir::wal_read::overview;
 use druid_etcd_format::mvcc::{bucket, meta};
 use druid_upgrade::etcd::member_files::MemberFiles;
 
-use super::inspect::{Stop, names, open_database, read_members, unreadable};
+use super::inspect::{ReadFailure, names, open_database, read_members, unreadable};
 use super::{DataDir, DataDirError, snap_dir, wal_dir};
 
 /// etcd changes the files concurrently, so a failed read is retried.
@@ -22,20 +22,17 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(130);
 
 impl DataDir {
     /// Reads the member's files without locking or modifying them.
-    pub fn member_files(&self) -> Result<MemberFiles, String> {
+    pub fn member_files(&self) -> Result<MemberFiles, ReadFailure> {
         for _ in 0..MAX_RETRIES {
             if let Ok(files) = self.read_member_files() {
                 return Ok(files);
             }
             std::thread::sleep(RETRY_INTERVAL);
         }
-        self.read_member_files().map_err(|stop| match stop {
-            Stop::Broken(why) => why,
-            Stop::Failed(error) => error.to_string(),
-        })
+        self.read_member_files()
     }
 
-    fn read_member_files(&self) -> Result<MemberFiles, Stop> {
+    fn read_member_files(&self) -> Result<MemberFiles, ReadFailure> {
         let rows = self.membership_rows()?;
         let segments = names(&wal_dir(&self.path))?.unwrap_or_default();
         let segments = self.segments(&segments)?;
@@ -46,19 +43,21 @@ impl DataDir {
         let file = (start.index > 0).then(|| fs::read(&path)).transpose();
         let file = file.map_err(DataDirError::io(&path))?;
         let snap = file.as_deref().map(snap_file::read).transpose();
-        let snap = snap.map_err(|why| Stop::Broken(format!("raft snapshot: {why}")))?;
+        let snap = snap.map_err(|why| ReadFailure::Broken(format!("raft snapshot: {why}")))?;
         // Database pages have no checksums, so a page that was reused during the read is detected by reading twice.
         if rows != self.membership_rows()? {
-            return Err(Stop::Broken("the membership is changing".to_owned()));
+            return Err(ReadFailure::Broken("the membership is changing".to_owned()));
         }
         let files = member_files(&segments, snap.unwrap_or_default(), rows);
         files.map_err(|error| self.stop(error))
     }
 
-    fn membership_rows(&self) -> Result<MembershipRows, Stop> {
+    fn membership_rows(&self) -> Result<MembershipRows, ReadFailure> {
         let path = self.database();
         let Some(file) = open_database(&path)? else {
-            return Err(Stop::Broken("member/snap/db does not exist".to_owned()));
+            return Err(ReadFailure::Broken(
+                "member/snap/db does not exist".to_owned(),
+            ));
         };
         let mut conf_state = None;
         let read = || {

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use nix::fcntl::FlockArg;
 use thiserror::Error;
 
-use super::inspect::{Depth, Stop, names, read_database, read_members};
+use super::inspect::{Depth, ReadFailure, names, read_database, read_members};
 use super::{DataDir, DataDirError, database_of, step, wal_dir};
 
 #[derive(Debug, Error)]
@@ -27,11 +27,11 @@ pub enum RebuildError {
     DataDir(#[from] DataDirError),
 }
 
-impl From<Stop> for RebuildError {
-    fn from(stop: Stop) -> Self {
+impl From<ReadFailure> for RebuildError {
+    fn from(stop: ReadFailure) -> Self {
         match stop {
-            Stop::Broken(why) => Self::Broken(why),
-            Stop::Failed(error) => Self::DataDir(error),
+            ReadFailure::Broken(why) => Self::Broken(why),
+            ReadFailure::Failed(error) => Self::DataDir(error),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use druid_etcd_format::data_dir::wal::restore_wal;
 use druid_etcd_format::data_dir::{Identity, InitialCluster};
-use druid_sidecar_core::initialize::{Data, OnDemand, Probe, Volume};
+use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe, VolumeOwner};
 use jiff::Timestamp;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -145,7 +145,7 @@ fn marker_file_names_are_stable() {
     fs::write(temp.path().join("held"), "").unwrap();
     fs::create_dir_all(dir.path.join("member")).unwrap();
     fs::write(dir.path.join("member/left_in_store"), "7").unwrap();
-    assert_eq!(dir.recovered().unwrap().unwrap().to_text(), text);
+    assert_eq!(dir.order_record().unwrap().unwrap().to_text(), text);
     assert!(dir.held().unwrap());
     assert_eq!(dir.left_in_store().unwrap(), Revision::new(7));
 }
@@ -402,7 +402,7 @@ fn failed_directory_replacement_reports_the_cause() {
     );
     assert_eq!(built.swap_in(now()).unwrap_err().to_string(), message);
     assert_eq!(dir.move_aside(now()).unwrap_err().to_string(), message);
-    assert_eq!(dir.inspect(&[]).unwrap().data, Data::Locked);
+    assert_eq!(dir.inspect(&[]).unwrap().data, LocalData::Locked);
     drop(held);
     assert_eq!(beside(&dir), ["file", "new.etcd"]);
     assert_eq!(fs::read(database_of(&dir.path)).unwrap(), b"old");
@@ -431,22 +431,22 @@ fn a_volume_has_one_owner() {
     let dir = dir_in(&temp);
     let guard = temp.path().join(SAFE_GUARD);
     for nobody in [None, Some("")] {
-        assert_eq!(volume(&dir, nobody).unwrap(), Volume::Ours);
+        assert_eq!(volume(&dir, nobody).unwrap(), VolumeOwner::Ours);
     }
     assert!(!guard.exists());
     for _ in 0..2 {
-        assert_eq!(volume(&dir, Some("shoot--a")).unwrap(), Volume::Ours);
+        assert_eq!(volume(&dir, Some("shoot--a")).unwrap(), VolumeOwner::Ours);
         assert_eq!(fs::read_to_string(&guard).unwrap(), "shoot--a");
         let mode = fs::metadata(&guard).unwrap().permissions().mode();
         assert_eq!(mode & 0o7777, 0o600);
         fs::set_permissions(&guard, fs::Permissions::from_mode(0o644)).unwrap();
     }
     let foreign = volume(&dir, Some("shoot--b")).unwrap();
-    assert_eq!(foreign, Volume::Foreign("shoot--a".to_owned()));
+    assert_eq!(foreign, VolumeOwner::Foreign("shoot--a".to_owned()));
     // Simulate a crash while the first owner was being written.
     fs::write(&guard, "").unwrap();
-    assert_eq!(volume(&dir, Some("shoot--b")).unwrap(), Volume::Ours);
-    assert_eq!(volume(&dir, None).unwrap(), Volume::Ours);
+    assert_eq!(volume(&dir, Some("shoot--b")).unwrap(), VolumeOwner::Ours);
+    assert_eq!(volume(&dir, None).unwrap(), VolumeOwner::Ours);
 
     let lost = DataDir::new(&temp.path().join("no/such/etcd")).unwrap();
     assert!(matches!(
@@ -462,15 +462,15 @@ fn inspection_classifies_the_directory() {
     let temp = tempfile::tempdir().unwrap();
     let dir = dir_in(&temp);
     let data = || dir.inspect(&[Probe::Log, Probe::Deep]).unwrap().data;
-    assert_eq!(data(), Data::Absent);
+    assert_eq!(data(), LocalData::Absent);
     fs::create_dir(&dir.path).unwrap();
-    assert_eq!(data(), Data::Incomplete);
+    assert_eq!(data(), LocalData::Incomplete);
     fs::create_dir_all(snap_dir(&dir.path)).unwrap();
     fs::create_dir_all(wal_dir(&dir.path)).unwrap();
-    assert_eq!(data(), Data::Incomplete);
+    assert_eq!(data(), LocalData::Incomplete);
 
     fs::write(database_of(&dir.path), DATABASE).unwrap();
-    let Data::Broken(why) = data() else {
+    let LocalData::Broken(why) = data() else {
         panic!();
     };
     assert!(why.starts_with("the database is at revision "), "{why}");
@@ -479,7 +479,7 @@ fn inspection_classifies_the_directory() {
     // A WAL that does not match the database.
     let wal = wal_dir(&dir.path).join("0000000000000000-0000000000000000.wal");
     fs::write(&wal, restore_wal(&identity())).unwrap();
-    let Data::Readable {
+    let LocalData::Readable {
         database,
         log,
         deep,
@@ -498,7 +498,7 @@ fn inspection_classifies_the_directory() {
     assert_eq!(deep, OnDemand::Broken(why));
     assert!(matches!(
         dir.inspect(&[]).unwrap().data,
-        Data::Readable {
+        LocalData::Readable {
             log: OnDemand::NotYet,
             deep: OnDemand::NotYet,
             ..
@@ -506,7 +506,7 @@ fn inspection_classifies_the_directory() {
     ));
 
     fs::write(database_of(&dir.path), &DATABASE[..DATABASE.len() / 2]).unwrap();
-    let Data::Broken(why) = data() else {
+    let LocalData::Broken(why) = data() else {
         panic!();
     };
     assert!(why.starts_with("database: "), "{why}");
@@ -518,7 +518,7 @@ fn inspection_classifies_the_directory() {
         } else {
             fs::remove_file(database_of(&dir.path)).unwrap();
         }
-        let Data::Readable {
+        let LocalData::Readable {
             database,
             log,
             deep,
@@ -531,7 +531,7 @@ fn inspection_classifies_the_directory() {
     }
 
     fs::write(&wal, "").unwrap();
-    let Data::Readable { log, .. } = data() else {
+    let LocalData::Readable { log, .. } = data() else {
         panic!();
     };
     let why = "WAL: no record contains the member ID";

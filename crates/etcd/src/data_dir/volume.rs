@@ -6,7 +6,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 
 use druid_common::files::make_private;
-use druid_sidecar_core::initialize::Volume;
+use druid_sidecar_core::initialize::VolumeOwner;
 
 use super::{DataDir, DataDirError, sync_dir};
 
@@ -17,9 +17,9 @@ const MAX_OWNER_BYTES: u64 = 4096;
 
 /// Returns the owner, and claims a volume that has none. Without a namespace (`POD_NAMESPACE`), every volume is
 /// accepted.
-pub fn volume(dir: &DataDir, namespace: Option<&str>) -> Result<Volume, DataDirError> {
+pub fn volume(dir: &DataDir, namespace: Option<&str>) -> Result<VolumeOwner, DataDirError> {
     let Some(namespace) = namespace.filter(|namespace| !namespace.is_empty()) else {
-        return Ok(Volume::Ours);
+        return Ok(VolumeOwner::Ours);
     };
     let path = dir.parent.join(SAFE_GUARD);
     let failed = || DataDirError::io(&path);
@@ -36,10 +36,10 @@ pub fn volume(dir: &DataDir, namespace: Option<&str>) -> Result<Volume, DataDirE
         Err(error) => return Err(failed()(error)),
     };
     if owner == namespace {
-        return Ok(Volume::Ours);
+        return Ok(VolumeOwner::Ours);
     }
     if !owner.is_empty() {
-        return Ok(Volume::Foreign(owner));
+        return Ok(VolumeOwner::Foreign(owner));
     }
     // Write and rename, so that a partial name is never read.
     let part = dir.parent.join(format!("{SAFE_GUARD}.part"));
@@ -56,5 +56,5 @@ pub fn volume(dir: &DataDir, namespace: Option<&str>) -> Result<Volume, DataDirE
     written.map_err(DataDirError::io(&part))?;
     fs::rename(&part, &path).map_err(failed())?;
     sync_dir(&dir.parent)?;
-    Ok(Volume::Ours)
+    Ok(VolumeOwner::Ours)
 }

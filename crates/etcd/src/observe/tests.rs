@@ -119,7 +119,7 @@ impl Transport for Applying {
     }
 
     async fn execute(&self, _: Call, _: Duration) -> Result<Reply, Error> {
-        Ok(Reply::Status(Answer::Status(self.1.clone())))
+        Ok(Reply::Status(Answer::Status(self.1.clone()).into()))
     }
 }
 

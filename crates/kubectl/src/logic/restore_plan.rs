@@ -339,9 +339,10 @@ impl Plan {
         }
         for (pod, capacity) in &check.capacities {
             if let Err(small) = for_recovery(capacity).require_space(size) {
-                self.blockers.push(small.of_pod(&self.namespace, pod));
+                self.blockers
+                    .push(small.message_for_pod(&self.namespace, pod));
             } else if let Err(small) = capacity.require_space(size) {
-                let why = small.of_pod(&self.namespace, pod);
+                let why = small.message_for_pod(&self.namespace, pod);
                 self.warnings.push(format!(
                     "a recovery fits, but a restore task does not: {why}"
                 ));

@@ -42,7 +42,7 @@ pub enum LeftoverClaim {
 impl LeftoverClaim {
     /// Classifies the PVC of a pending `pod`, whose member has not started in the current scale-out. Returns `None` unless
     /// the PVC is bound and was created for an earlier pod.
-    pub fn of(
+    pub fn classify(
         claim: &PersistentVolumeClaim,
         pod: &Pod,
         scale_out_started: Timestamp,

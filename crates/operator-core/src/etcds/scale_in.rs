@@ -6,7 +6,7 @@
 //!
 //! - Members are removed one at a time, and a voter only if a majority of the other voters is healthy.
 //! - Each member is removed from etcd before its pod is deleted, so a deleted pod never counts toward the quorum. The previous
-//!   spec, and with it every pod, stays in effect until [`decide`] returns [`Step::Done`].
+//!   spec, and with it every pod, stays in effect until [`decide`] returns [`ScaleInStep::Done`].
 //! - [`RULES`] lists the preconditions of every removal. They require that the remaining members are healthy, and that all
 //!   responding members have the same data.
 //!
@@ -20,7 +20,7 @@
 //! interleavings with pod failures and spec changes.
 //!
 //! *A removed member restarts before its pod is deleted.* Its sidecar would add it to the cluster again. The operator
-//! therefore marks the member Lease before it executes [`Step::Remove`], and a sidecar with that mark does not join.
+//! therefore marks the member Lease before it executes [`ScaleInStep::Remove`], and a sidecar with that mark does not join.
 //!
 //! *Another activity stops a member.* The [arbiter](crate::arbiter) makes the scale-in wait for that activity.
 //!
@@ -46,7 +46,7 @@ pub use crate::status::scale_in_blocker::ScaleInBlocker;
 pub struct ScaleInInputs<'a> {
     /// The observation. Its `snapshot` is the snapshot before the first removal, and `deep_reads` holds the hash
     /// comparison of the responding members.
-    pub seen: &'a Observation,
+    pub observed: &'a Observation,
     /// The members that remain.
     pub stay: &'a BTreeSet<MemberName>,
     /// The members to remove. A member in neither set is not managed by this Etcd: it is never removed, but counts for
@@ -57,8 +57,8 @@ pub struct ScaleInInputs<'a> {
     /// The activity that the arbiter makes the scale-in wait for.
     pub blocker: Option<&'a Claim>,
     /// Whether a full snapshot is required before the first removal.
-    pub snapshot: bool,
-    pub healthy: RequiredHealth,
+    pub requires_snapshot: bool,
+    pub required_health: RequiredHealth,
 }
 
 impl ScaleInInputs<'_> {
@@ -69,17 +69,17 @@ impl ScaleInInputs<'_> {
 
     /// A healthy member runs, responds, votes, has a leader, is ready and has caught up.
     fn is_healthy(&self, member: &MemberName) -> bool {
-        self.seen.problem(member).is_none()
+        self.observed.problem(member).is_none()
     }
 
     /// Returns whether any responding member reports `member` as the leader.
     fn is_leader(&self, member: MemberId) -> bool {
-        let mut responses = self.seen.etcd.answers();
+        let mut responses = self.observed.etcd.answers();
         responses.any(|(_, status)| status.leader == member)
     }
 
     fn responds(&self, member: MemberId) -> bool {
-        let mut responses = self.seen.etcd.answers();
+        let mut responses = self.observed.etcd.answers();
         responses.any(|(_, status)| status.id == member)
     }
 }
@@ -95,7 +95,7 @@ pub enum RequiredHealth {
 
 /// The next step of a scale-in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum ScaleInStep {
     /// No member remains to be removed, so the surplus pods may be deleted.
     Done,
     Wait(ScaleInBlocker),
@@ -112,7 +112,7 @@ pub enum Step {
 }
 
 /// A precondition for removing a member. Returns `None` if it holds, and otherwise the step to take instead.
-type Rule = fn(&ScaleInInputs<'_>, &[Listed]) -> Option<Step>;
+type Rule = fn(&ScaleInInputs<'_>, &[Listed]) -> Option<ScaleInStep>;
 
 /// The preconditions, in order. Checks without side effects come first, and the hash comparison, which reads all data,
 /// comes last.
@@ -125,22 +125,24 @@ const RULES: [Rule; 5] = [
 ];
 
 /// Returns the next step of the scale-in.
-pub fn decide(inputs: &ScaleInInputs<'_>) -> Step {
+pub fn decide(inputs: &ScaleInInputs<'_>) -> ScaleInStep {
     if inputs.suspended {
-        return Step::Wait(ScaleInBlocker::Suspended);
+        return ScaleInStep::Wait(ScaleInBlocker::Suspended);
     }
     if is_done(inputs) {
-        return Step::Done;
+        return ScaleInStep::Done;
     }
     if let Some(blocker) = inputs.blocker {
-        return Step::Wait(match &blocker.task {
+        return ScaleInStep::Wait(match &blocker.task {
             Some(task) => ScaleInBlocker::Task(task.clone()),
             None => ScaleInBlocker::RollingUpdate,
         });
     }
 
-    let listed = match &inputs.seen.etcd.membership {
-        Answered::Unknown(why) => return Step::Wait(ScaleInBlocker::MembersUnknown(why.clone())),
+    let listed = match &inputs.observed.etcd.membership {
+        Answered::Unknown(why) => {
+            return ScaleInStep::Wait(ScaleInBlocker::MembersUnknown(why.clone()));
+        }
         Answered::Known(listed) => listed,
     };
     for rule in RULES {
@@ -160,7 +162,7 @@ pub fn decide(inputs: &ScaleInInputs<'_>) -> Step {
 /// A recovery, a replacement and a restore do delay it, because they take members out of the list temporarily. A surplus
 /// member could rejoin just before its pod is deleted, and would then count toward the quorum without running.
 fn is_done(inputs: &ScaleInInputs<'_>) -> bool {
-    let Answered::Known(listed) = &inputs.seen.etcd.membership else {
+    let Answered::Known(listed) = &inputs.observed.etcd.membership else {
         return false;
     };
 
@@ -173,92 +175,104 @@ fn is_done(inputs: &ScaleInInputs<'_>) -> bool {
 
 /// Waits while a member has no name. etcd learns the name when the member first starts; until then it is unknown
 /// whether the member stays or leaves.
-fn require_named_members(_: &ScaleInInputs<'_>, listed: &[Listed]) -> Option<Step> {
+fn require_named_members(_: &ScaleInInputs<'_>, listed: &[Listed]) -> Option<ScaleInStep> {
     let unnamed = listed.iter().find(|member| is_unnamed(member))?;
-    Some(Step::Wait(ScaleInBlocker::Nameless(unnamed.id)))
+    Some(ScaleInStep::Wait(ScaleInBlocker::Nameless(unnamed.id)))
 }
 
 /// Waits while an alarm is active. Alarms need manual intervention, and after a corruption alarm any member could hold
 /// the only intact copy.
-fn require_no_alarms(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
-    match &inputs.seen.etcd.alarms {
-        Answered::Unknown(why) => Some(Step::Wait(ScaleInBlocker::MembersUnknown(why.clone()))),
+fn require_no_alarms(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<ScaleInStep> {
+    match &inputs.observed.etcd.alarms {
+        Answered::Unknown(why) => Some(ScaleInStep::Wait(ScaleInBlocker::MembersUnknown(
+            why.clone(),
+        ))),
         Answered::Known(alarms) => {
             let alarm = alarms.first()?;
-            Some(Step::Wait(ScaleInBlocker::Alarm(alarm.kind)))
+            Some(ScaleInStep::Wait(ScaleInBlocker::Alarm(alarm.kind)))
         }
     }
 }
 
 /// Waits until the remaining members are healthy, because they will hold the only copies of the data. A leaving member
 /// may be unhealthy.
-fn require_healthy_remaining_members(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
+fn require_healthy_remaining_members(
+    inputs: &ScaleInInputs<'_>,
+    _: &[Listed],
+) -> Option<ScaleInStep> {
     let healthy = inputs
         .stay
         .iter()
         .filter(|member| inputs.is_healthy(member))
         .count();
-    if inputs.healthy == RequiredHealth::Majority && is_majority(healthy, inputs.stay.len()) {
+    if inputs.required_health == RequiredHealth::Majority && is_majority(healthy, inputs.stay.len())
+    {
         return None;
     }
 
     for member in inputs.stay {
-        if let Some(problem) = inputs.seen.problem(member) {
+        if let Some(problem) = inputs.observed.problem(member) {
             let member = member.clone();
-            return Some(Step::Wait(ScaleInBlocker::Unhealthy { member, problem }));
+            return Some(ScaleInStep::Wait(ScaleInBlocker::Unhealthy {
+                member,
+                problem,
+            }));
         }
     }
     None
 }
 
 /// Takes a full snapshot before redundancy is reduced. Unlike an upgrade, a scale-in does not wait for verification.
-fn require_snapshot(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
-    if !inputs.snapshot {
+fn require_snapshot(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<ScaleInStep> {
+    if !inputs.requires_snapshot {
         return None;
     }
 
-    let name = inputs.seen.snapshot_name.clone();
-    match &inputs.seen.snapshot {
+    let name = inputs.observed.snapshot_name.clone();
+    match &inputs.observed.snapshot {
         SnapshotWork::Taken | SnapshotWork::Verifying | SnapshotWork::Verified { .. } => None,
-        SnapshotWork::Absent => Some(Step::TakeSnapshot),
+        SnapshotWork::Absent => Some(ScaleInStep::TakeSnapshot),
         SnapshotWork::Queued(_) | SnapshotWork::Taking => {
-            Some(Step::Wait(ScaleInBlocker::SnapshotTaking(name)))
+            Some(ScaleInStep::Wait(ScaleInBlocker::SnapshotTaking(name)))
         }
         SnapshotWork::Rejected(why) | SnapshotWork::Failed(why) | SnapshotWork::Damaged(why) => {
             let why = why.clone();
-            Some(Step::Wait(ScaleInBlocker::SnapshotFailed { name, why }))
+            Some(ScaleInStep::Wait(ScaleInBlocker::SnapshotFailed {
+                name,
+                why,
+            }))
         }
     }
 }
 
 /// Requires identical data on all responding members. After a removal, too few copies may remain to determine which is
 /// correct.
-fn require_matching_hashes(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
-    match &inputs.seen.deep_reads {
+fn require_matching_hashes(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<ScaleInStep> {
+    match &inputs.observed.deep_reads {
         DeepReads::Data(Hashes::Equal { .. }) => None,
         DeepReads::Data(Hashes::Different { revision, .. }) => {
-            Some(Step::Wait(ScaleInBlocker::DataDiffers(*revision)))
+            Some(ScaleInStep::Wait(ScaleInBlocker::DataDiffers(*revision)))
         }
-        DeepReads::Data(Hashes::Unknown(why)) => {
-            Some(Step::Wait(ScaleInBlocker::NotComparable(why.clone())))
-        }
-        DeepReads::Comparing(progress) => {
-            Some(Step::Wait(ScaleInBlocker::Comparing(progress.clone())))
-        }
+        DeepReads::Data(Hashes::Unknown(why)) => Some(ScaleInStep::Wait(
+            ScaleInBlocker::NotComparable(why.clone()),
+        )),
+        DeepReads::Comparing(progress) => Some(ScaleInStep::Wait(ScaleInBlocker::Comparing(
+            progress.clone(),
+        ))),
         DeepReads::Nothing | DeepReads::Preflight(_) | DeepReads::Member { .. } => {
-            Some(Step::Compare)
+            Some(ScaleInStep::Compare)
         }
     }
 }
 
 /// Selects the member to remove, and checks the two preconditions that depend on that member.
-fn remove_next_member(inputs: &ScaleInInputs<'_>, listed: &[Listed]) -> Step {
+fn remove_next_member(inputs: &ScaleInInputs<'_>, listed: &[Listed]) -> ScaleInStep {
     let next = listed
         .iter()
         .filter(|member| inputs.may_be_leaving(member))
         .min_by_key(|member| RemovalOrder::new(inputs, member));
     let Some(member) = next else {
-        return Step::Done;
+        return ScaleInStep::Done;
     };
 
     if let Some(step) = require_leadership_transfer(inputs, member) {
@@ -267,7 +281,7 @@ fn remove_next_member(inputs: &ScaleInInputs<'_>, listed: &[Listed]) -> Step {
     if let Some(step) = require_quorum_without(inputs, listed, member) {
         return step;
     }
-    Step::Remove(member.clone())
+    ScaleInStep::Remove(member.clone())
 }
 
 /// Sorts the leaving members: learners first, then unhealthy voters, then healthy followers, and the leader last. The fields
@@ -296,7 +310,10 @@ impl<'a> RemovalOrder<'a> {
 
 /// Transfers the leadership of a leaving member to the first healthy remaining member. Removing the leader would block writes
 /// until the next election.
-fn require_leadership_transfer(inputs: &ScaleInInputs<'_>, leaving: &Listed) -> Option<Step> {
+fn require_leadership_transfer(
+    inputs: &ScaleInInputs<'_>,
+    leaving: &Listed,
+) -> Option<ScaleInStep> {
     if !inputs.is_leader(leaving.id) {
         return None;
     }
@@ -308,10 +325,10 @@ fn require_leadership_transfer(inputs: &ScaleInInputs<'_>, leaving: &Listed) -> 
     // Only the leader can transfer leadership.
     if !inputs.responds(leaving.id) {
         let why = format!("the operator cannot reach the leader, {}", leaving.name);
-        return Some(Step::Wait(ScaleInBlocker::MembersUnknown(why)));
+        return Some(ScaleInStep::Wait(ScaleInBlocker::MembersUnknown(why)));
     }
 
-    Some(Step::MoveLeader {
+    Some(ScaleInStep::MoveLeader {
         from: leaving.name.clone(),
         to: successor.clone(),
     })
@@ -323,7 +340,7 @@ fn require_quorum_without(
     inputs: &ScaleInInputs<'_>,
     listed: &[Listed],
     leaving: &Listed,
-) -> Option<Step> {
+) -> Option<ScaleInStep> {
     if leaving.learner {
         return None;
     }
@@ -339,7 +356,7 @@ fn require_quorum_without(
         return None;
     }
 
-    Some(Step::Wait(ScaleInBlocker::Quorum {
+    Some(ScaleInStep::Wait(ScaleInBlocker::Quorum {
         member: leaving.name.clone(),
         serve: healthy,
         voters,

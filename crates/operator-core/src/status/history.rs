@@ -3,7 +3,7 @@
 
 use druid_api::conditions::{Finding, Kind, Truth, find, merge};
 use druid_api::{EtcdStatus, Time};
-use druid_backup_core::timeline::{Conflict, Reason, Standing};
+use druid_backup_core::timeline::{Conflict, Reason, TimelineStatus};
 use druid_util::duration::later;
 use jiff::SignedDuration;
 
@@ -47,7 +47,7 @@ pub(super) fn note(
 pub(super) fn leader_standing<'a>(
     inputs: &'a StatusInputs,
     members: &[Member],
-) -> Option<&'a Standing> {
+) -> Option<&'a TimelineStatus> {
     let leaders = members
         .iter()
         .filter(|it| it.role == Some(Role::Leader) && it.why.state() == State::Ready);
@@ -62,7 +62,7 @@ pub(super) fn leader_standing<'a>(
     )
 }
 
-fn conflict(standing: &Standing) -> Option<(&'static str, String)> {
+fn conflict(standing: &TimelineStatus) -> Option<(&'static str, String)> {
     let conflict = standing.conflict.as_ref()?;
     let reason = match conflict {
         Conflict::TwoWriters { .. } => "TwoWriters",
@@ -71,8 +71,8 @@ fn conflict(standing: &Standing) -> Option<(&'static str, String)> {
     Some((reason, conflict.to_string()))
 }
 
-fn recent_fork(standing: &Standing, timing: &mut Timing) -> Option<(&'static str, String)> {
-    let Standing {
+fn recent_fork(standing: &TimelineStatus, timing: &mut Timing) -> Option<(&'static str, String)> {
+    let TimelineStatus {
         timeline, reason, ..
     } = standing;
     let (parent, created) = (standing.parent?, standing.created?);

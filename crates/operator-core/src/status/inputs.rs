@@ -5,7 +5,7 @@ use std::fmt;
 
 use druid_api::{EtcdStatus, JoinedMember};
 use druid_backup_core::snapshotter::Schedule;
-use druid_backup_core::timeline::Standing;
+use druid_backup_core::timeline::TimelineStatus;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::auth::AuthReport;
 use druid_sidecar_core::backup_report::RestoreReport;
@@ -128,7 +128,7 @@ pub struct MemberLease {
     /// Why the sidecar's snapshots fail.
     pub backup_failure: Option<String>,
     /// The sidecar's report on its timeline. It is outdated unless the member is the leader.
-    pub standing: Option<Standing>,
+    pub standing: Option<TimelineStatus>,
     /// The member's last restore.
     pub restore: Option<RestoreReport>,
     /// The member's last start without its data.

@@ -174,7 +174,8 @@ impl Cluster {
                 None => None,
             };
             let lease = leases.iter().find(|it| it.name_any() == member);
-            let owned = MemberResources::of(objects.pods.get(&pod), claim.as_ref(), lease);
+            let owned =
+                MemberResources::from_objects(objects.pods.get(&pod), claim.as_ref(), lease);
             let renewed = lease.and_then(renew_time);
             if renewed.is_some_and(|it| now().duration_since(it) < FRESH_LEASE) {
                 fresh.insert(MemberName(member.clone()));
@@ -236,7 +237,7 @@ impl Cluster {
             // Relayed calls have changed the resource version. The newer one stands in while the instruction and
             // the report are unchanged.
             let newer = newer.iter().find(|it| it.name_any() == member.0);
-            let newer = newer.map(|it| MemberResources::of(None, None, Some(it)));
+            let newer = newer.map(|it| MemberResources::from_objects(None, None, Some(it)));
             let newer = newer.filter(|new| {
                 owned.is_some_and(|old| {
                     old.instruction == new.instruction && old.report == new.report

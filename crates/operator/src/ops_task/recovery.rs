@@ -328,7 +328,12 @@ impl RecoveryAttempt<'_> {
                 TEST_RESTORE_TIMEOUT.unsigned_abs(),
             );
             best = best.or(match answer.await {
-                Ok(answer) => before.answered(&pod, answer.status.as_u16(), &answer.body),
+                Ok(answer) => before.after_response(
+                    &pod,
+                    answer.status.as_u16(),
+                    answer.error_code.as_deref(),
+                    &answer.body,
+                ),
                 Err(error) => before.deferred(format!("{pod}: {error}")),
             });
             if let Backup::Restorable { .. } = best {

@@ -34,7 +34,7 @@ impl Admission<'_> {
         let require_space = |size| {
             members.iter().try_for_each(|(pod, _, capacity)| {
                 let fits = capacity.require_space(size);
-                fits.map_err(|it| NotRestorable::Unknown(it.of_pod(namespace, pod)))
+                fits.map_err(|it| NotRestorable::Unknown(it.message_for_pod(namespace, pod)))
             })
         };
         // The test restore must not fill the volume of a running member.

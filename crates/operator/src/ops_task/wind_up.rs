@@ -114,7 +114,7 @@ async fn blocking_leases(api: &Api<Lease>, task: &Task) -> Result<Vec<Lease>, Ta
     let leases = with_timeout("list the Leases", api.list(&ListParams::default())).await;
     let mut leases = leases.map_err(|error| failed(&error))?.items;
     leases.retain(|lease| {
-        let member = MemberResources::of(None, None, Some(lease));
+        let member = MemberResources::from_objects(None, None, Some(lease));
         member.instruction_of(&task.uid).is_some_and(|instruction| {
             instruction.order == Order::Hold || instruction.order.creates_cluster()
         })

@@ -29,7 +29,7 @@ pub(crate) struct Seed {
     pub(crate) location: Location,
     pub(crate) listing: Arc<Listing>,
     /// The full snapshot to restore from.
-    pub(crate) begin: BaseChoice,
+    pub(crate) base_choice: BaseChoice,
     /// Whether data loss is accepted.
     pub(crate) loss: Loss,
     pub(crate) ui: Arc<Ui>,
@@ -141,7 +141,7 @@ impl Seed {
             runtime,
             location: &self.location,
             listing: &self.listing,
-            begin: self.begin.clone(),
+            base_choice: self.base_choice.clone(),
             loss: self.loss,
             target: Target::Latest,
             spool,

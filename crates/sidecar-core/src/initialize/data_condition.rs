@@ -5,7 +5,7 @@ use druid_etcd_format::Revision;
 use thiserror::Error;
 
 use super::decision::Refusal;
-use super::inputs::{Data, Mode, OnDemand, Probe, StartInputs, Store};
+use super::inputs::{LocalData, OnDemand, Probe, StartInputs, StoreState, ValidationMode};
 
 #[derive(PartialEq, Eq)]
 pub(super) enum DataCondition {
@@ -53,12 +53,12 @@ impl Defect {
 /// A member with peers catches up from them instead; see [`super::volume::wait_if_behind_store`].
 pub(super) fn assess_data(inputs: &StartInputs) -> Result<DataCondition, Probe> {
     match &inputs.data {
-        Data::Absent => Ok(DataCondition::Unusable(Defect::Absent)),
-        Data::Incomplete => Ok(DataCondition::Unusable(Defect::Incomplete)),
+        LocalData::Absent => Ok(DataCondition::Unusable(Defect::Absent)),
+        LocalData::Incomplete => Ok(DataCondition::Unusable(Defect::Incomplete)),
         // `refuse_locked_database` precedes every rule that assesses the data.
-        Data::Locked => Ok(DataCondition::corrupt("the database is locked")),
-        Data::Broken(why) => Ok(DataCondition::corrupt(why)),
-        Data::Readable {
+        LocalData::Locked => Ok(DataCondition::corrupt("the database is locked")),
+        LocalData::Broken(why) => Ok(DataCondition::corrupt(why)),
+        LocalData::Readable {
             database,
             log,
             deep,
@@ -92,7 +92,7 @@ fn check_for_later_backups(
     };
 
     // During a store outage, the snapshot Leases suffice to show that the data is current.
-    if let Store::Recorded(newest) = inputs.store
+    if let StoreState::Recorded(newest) = inputs.store
         && newest <= reached
     {
         return Ok(DataCondition::Usable);
@@ -102,9 +102,12 @@ fn check_for_later_backups(
 }
 
 /// Requires a validation of every database page and the entire WAL after an unclean shutdown.
-fn check_integrity(mode: Mode, full_validation: &OnDemand<()>) -> Result<DataCondition, Probe> {
+fn check_integrity(
+    mode: ValidationMode,
+    full_validation: &OnDemand<()>,
+) -> Result<DataCondition, Probe> {
     match full_validation {
-        OnDemand::NotYet if mode == Mode::Full => Err(Probe::Deep),
+        OnDemand::NotYet if mode == ValidationMode::Full => Err(Probe::Deep),
         OnDemand::NotYet | OnDemand::Found(()) => Ok(DataCondition::Usable),
         OnDemand::Broken(why) => Ok(DataCondition::corrupt(why)),
     }
@@ -119,10 +122,12 @@ pub(super) fn compare_with_store(
     reached: Revision,
 ) -> Result<DataCondition, Probe> {
     let newest = match &inputs.store {
-        Store::NotYet | Store::Recorded(_) => return Err(Probe::Store),
-        Store::Unknown(why) => return Ok(DataCondition::store_unavailable(why)),
-        Store::None | Store::Empty | Store::Contested(_) => return Ok(DataCondition::Usable),
-        Store::Holds(newest) => *newest,
+        StoreState::NotYet | StoreState::Recorded(_) => return Err(Probe::Store),
+        StoreState::Unknown(why) => return Ok(DataCondition::store_unavailable(why)),
+        StoreState::None | StoreState::Empty | StoreState::Contested(_) => {
+            return Ok(DataCondition::Usable);
+        }
+        StoreState::Holds(newest) => *newest,
     };
     if newest <= reached || inputs.user_keeps_volume(newest) {
         return Ok(DataCondition::Usable);

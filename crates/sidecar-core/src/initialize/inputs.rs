@@ -9,8 +9,8 @@ use serde_json::Value;
 use crate::data_loss::DataPolicy;
 use crate::history::PeerHistory;
 use crate::lease::{self, RunHistory};
-use crate::membership::Cluster;
-use crate::recovery::{Instruction, InstructionAction, Memory, Order};
+use crate::membership::MembershipStatus;
+use crate::recovery::{Instruction, InstructionAction, Order, OrderRecord};
 use crate::set_back::PeerData;
 use crate::shared::Sharing;
 
@@ -19,27 +19,27 @@ use crate::shared::Sharing;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartInputs {
     /// The owner of the volume, according to the `safe_guard` file next to the data directory.
-    pub volume: Volume,
-    pub data: Data,
+    pub volume: VolumeOwner,
+    pub data: LocalData,
     /// The revision that the member would reach if it were rebuilt from its database and the readable part of its WAL.
-    pub rebuilt: OnDemand<Revision>,
+    pub rebuilt_revision: OnDemand<Revision>,
     /// The last recovery order that was started or completed on this volume.
-    pub memory: Option<Memory>,
+    pub order_record: Option<OrderRecord>,
     /// Whether the volume records that a recovery put this member on hold.
-    pub held: bool,
+    pub is_on_hold: bool,
     /// Whether this member has ever run, according to its Lease.
-    pub ran: RunHistory,
+    pub run_history: RunHistory,
     /// The operator's instruction in the member Lease.
     pub instruction: LeaseInstruction,
-    pub store: Store,
+    pub store: StoreState,
     /// Whether the backups continue the history of the local data. Required only if the store is ahead of the data.
     pub backup_history: OnDemand<History>,
     /// This member's status in the running cluster.
-    pub cluster: Cluster,
+    pub cluster: MembershipStatus,
     /// Whether any other member has ever run.
-    pub others: PeerHistory,
+    pub peer_history: PeerHistory,
     /// How the data of each other member relates to the store. `None` until the peers are queried.
-    pub peers: Option<Vec<PeerData>>,
+    pub peer_data: Option<Vec<PeerData>>,
     /// Whether `initial-cluster` lists more than one member.
     pub is_multi_member: bool,
     /// What the Lease and the volume record about a move to another Etcd.
@@ -50,7 +50,7 @@ pub struct StartInputs {
     /// Another member in `initial-cluster` that the running cluster does not list.
     pub unlisted_peer: Option<MemberName>,
     /// How thoroughly the data directory is validated.
-    pub mode: Mode,
+    pub mode: ValidationMode,
     /// `--accept-empty-store`: the user allows a single member that has lost its data to start empty.
     pub accept_empty_store: bool,
     /// The policy in the member Lease. Data is protected while the Lease is unreadable.
@@ -90,7 +90,7 @@ pub enum Origin {
 
 /// The owner of the data volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Volume {
+pub enum VolumeOwner {
     /// The volume belongs to this namespace or is new, or the sidecar does not know its own namespace.
     Ours,
     /// The volume belongs to another namespace.
@@ -99,7 +99,7 @@ pub enum Volume {
 
 /// The state of the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Data {
+pub enum LocalData {
     Absent,
     /// There is no WAL, and the database has no writes: nothing was ever committed.
     Incomplete,
@@ -117,7 +117,7 @@ pub enum Data {
     },
 }
 
-impl Data {
+impl LocalData {
     /// Returns the corruption that the checks have found so far.
     pub fn corruption(&self) -> Option<&str> {
         match self {
@@ -167,7 +167,7 @@ pub enum LeaseInstruction {
 
 impl LeaseInstruction {
     /// Returns whether a recovery has replaced the cluster that the volume with this record belongs to.
-    pub fn is_pending_join(&self, record: Option<&Memory>) -> bool {
+    pub fn is_pending_join(&self, record: Option<&OrderRecord>) -> bool {
         let Self::Order(instruction) = self else {
             return false;
         };
@@ -175,8 +175,8 @@ impl LeaseInstruction {
     }
 
     /// Reads the instruction from a Lease object. A recovery order takes precedence over the other annotations.
-    pub fn of(lease: &Value) -> Self {
-        match Instruction::of(lease) {
+    pub fn from_lease(lease: &Value) -> Self {
+        match Instruction::from_lease(lease) {
             Ok(None) if lease::leaves(lease) => Self::Leave,
             Ok(None) => lease::keep_volumes(lease).map_or(Self::Nothing, Self::KeepVolumes),
             Ok(Some(instruction)) => Self::Order(instruction),
@@ -190,7 +190,7 @@ impl LeaseInstruction {
 
 /// What is known about the member's own backup store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Store {
+pub enum StoreState {
     /// No backup store is configured.
     None,
     /// The store has not been listed yet.
@@ -209,7 +209,7 @@ pub enum Store {
     Contested(String),
 }
 
-impl Store {
+impl StoreState {
     /// Returns the store's last revision, if the listing or the snapshot Leases show that it is later than `revision`.
     pub(super) fn revision_ahead_of(&self, revision: Revision) -> Option<Revision> {
         match *self {
@@ -221,7 +221,7 @@ impl Store {
 
 /// The validation mode: the `mode` parameter of `/initialization/start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub enum ValidationMode {
     /// A quick check, used after a clean shutdown.
     Sanity,
     /// A check of every database page and the entire WAL, used after an unclean shutdown.
@@ -244,7 +244,7 @@ pub enum Probe {
     /// Request the member list.
     Cluster,
     /// Check whether any other member has ever run.
-    Others,
+    PeerHistory,
     /// Check whether the data of the other members reaches this revision.
-    Peers(Revision),
+    PeerData(Revision),
 }

@@ -4,9 +4,9 @@
 //! quorum has every committed write without the local data.
 
 use super::decision::{Action, Refusal, Wait};
-use super::inputs::{Data, LeaseInstruction, Origin, Probe, StartInputs};
+use super::inputs::{LeaseInstruction, LocalData, Origin, Probe, StartInputs};
 use super::rule::{NEXT_RULE, RuleResult, refuse, start, start_once_lease_is_readable, wait};
-use crate::membership::Cluster;
+use crate::membership::MembershipStatus;
 
 /// Checks this member against the member list of a multi-member cluster. The list of its own cluster is authoritative:
 /// a member that is not listed must join as a new member, even if its data is intact.
@@ -15,28 +15,28 @@ pub(super) fn check_membership(inputs: &StartInputs) -> RuleResult {
         return NEXT_RULE;
     }
 
-    let is_empty = matches!(inputs.data, Data::Absent | Data::Incomplete);
+    let is_empty = matches!(inputs.data, LocalData::Absent | LocalData::Incomplete);
     match inputs.cluster {
-        Cluster::NotYet => Err(Probe::Cluster),
+        MembershipStatus::NotYet => Err(Probe::Cluster),
 
         // Either side of these conflicts may be the right one, so the user decides.
-        Cluster::Taken => refuse(Refusal::NameTaken),
-        Cluster::OtherData => refuse(Refusal::OtherData),
-        Cluster::OtherCluster => refuse(Refusal::OtherCluster),
+        MembershipStatus::Taken => refuse(Refusal::NameTaken),
+        MembershipStatus::OtherData => refuse(Refusal::OtherData),
+        MembershipStatus::OtherCluster => refuse(Refusal::OtherCluster),
 
-        Cluster::NotListed => join_unless_scaled_in(inputs),
+        MembershipStatus::NotListed => join_unless_scaled_in(inputs),
 
         // etcd cannot run on a volume that was set back: see `set_back`.
         //
         // A learner with outdated peer URLs also rejoins, because the peers may have to reach it before it can be promoted.
         // Updating its peer URLs is not an option: before etcd 3.5.31 and 3.6.12, a learner whose URLs were changed never
         // becomes a voter.
-        Cluster::SetBack | Cluster::Elsewhere => {
+        MembershipStatus::SetBack | MembershipStatus::Elsewhere => {
             start_once_lease_is_readable(inputs, Action::Rejoin)
         }
 
-        Cluster::Added if is_empty => start(Action::Follow),
-        Cluster::Added | Cluster::Listed | Cluster::Silent => NEXT_RULE,
+        MembershipStatus::Added if is_empty => start(Action::Follow),
+        MembershipStatus::Added | MembershipStatus::Listed | MembershipStatus::Silent => NEXT_RULE,
     }
 }
 
@@ -78,13 +78,16 @@ fn join_unless_moved(inputs: &StartInputs) -> RuleResult {
 /// Recognizes a member replacement during a move: the volume is new, and the move has removed none of the member's peers.
 fn was_replaced_during_move(inputs: &StartInputs) -> bool {
     let are_all_peers_listed = inputs.is_multi_member && inputs.unlisted_peer.is_none();
-    inputs.is_shared() && inputs.data == Data::Absent && are_all_peers_listed
+    inputs.is_shared() && inputs.data == LocalData::Absent && are_all_peers_listed
 }
 
 /// Replaces missing or corrupt data by rejoining the running cluster, which replicates its data to the member. The member
 /// needs a new ID, because it has forgotten the votes and the entries of the old one.
 pub(super) fn rejoin_running_cluster(inputs: &StartInputs) -> RuleResult {
-    let is_listed = matches!(inputs.cluster, Cluster::Listed | Cluster::Added);
+    let is_listed = matches!(
+        inputs.cluster,
+        MembershipStatus::Listed | MembershipStatus::Added
+    );
     if inputs.has_peers() && is_listed {
         return start_once_lease_is_readable(inputs, Action::Rejoin);
     }

@@ -250,28 +250,25 @@ impl ModelState {
         let member = &self.members[at];
         let broken = || "broken".to_owned();
         let mut inputs = StartInputs {
-            data: member.disk.map_or(Data::Absent, |disk| Data::Readable {
-                database: revision(disk.written),
-                log: OnDemand::Found(revision(disk.written)),
-                deep: if disk.damaged {
-                    OnDemand::Broken(broken())
-                } else {
-                    OnDemand::Found(())
-                },
-            }),
-            rebuilt: OnDemand::NotYet,
-            held: member.held && without != DisabledGuard::Held,
-            ran: self.lease(at, without),
+            data: member
+                .disk
+                .map_or(LocalData::Absent, |disk| LocalData::Readable {
+                    database: revision(disk.written),
+                    log: OnDemand::Found(revision(disk.written)),
+                    deep: if disk.damaged {
+                        OnDemand::Broken(broken())
+                    } else {
+                        OnDemand::Found(())
+                    },
+                }),
+            rebuilt_revision: OnDemand::NotYet,
+            is_on_hold: member.held && without != DisabledGuard::Held,
+            run_history: self.lease(at, without),
             instruction: self.instruction(at),
-            store: match self.backup {
-                Backup::NoStore => Store::None,
-                Backup::Nothing => Store::Empty,
-                Backup::Old => Store::Holds(revision(false)),
-                Backup::All => Store::Holds(revision(true)),
-            },
+            store: self.store(),
             backup_history: OnDemand::Found(druid_backup_core::history::History::Same),
-            cluster: Cluster::NotYet,
-            others: PeerHistory::NotYet,
+            cluster: MembershipStatus::NotYet,
+            peer_history: PeerHistory::NotYet,
             is_multi_member: self.size > 1,
             data_policy: self.readable_policy(),
             ..tests::inputs()
@@ -285,7 +282,7 @@ impl ModelState {
                         let roles = self.roles[disk.cluster];
                         roles.iter().filter(|it| **it != MemberRole::None).count() == 1
                     });
-                    inputs.rebuilt = if alone && without != DisabledGuard::Rebuilt {
+                    inputs.rebuilt_revision = if alone && without != DisabledGuard::Rebuilt {
                         OnDemand::Found(revision(member.disk.is_some_and(|disk| disk.written)))
                     } else {
                         OnDemand::Broken(broken())
@@ -294,14 +291,14 @@ impl ModelState {
                 Err(Probe::Cluster) => {
                     let serves = (0..CLUSTERS).find(|it| peers_reachable && self.serves(*it));
                     inputs.cluster = match serves.map(|it| self.roles[it][at]) {
-                        None => Cluster::Silent,
-                        Some(MemberRole::None) => Cluster::NotListed,
-                        Some(MemberRole::Learner | MemberRole::Founder) => Cluster::Added,
-                        Some(MemberRole::Voter) => Cluster::Listed,
+                        None => MembershipStatus::Silent,
+                        Some(MemberRole::None) => MembershipStatus::NotListed,
+                        Some(MemberRole::Learner | MemberRole::Founder) => MembershipStatus::Added,
+                        Some(MemberRole::Voter) => MembershipStatus::Listed,
                     };
                 }
-                Err(Probe::Others) => {
-                    inputs.others = if without == DisabledGuard::Others {
+                Err(Probe::PeerHistory) => {
+                    inputs.peer_history = if without == DisabledGuard::Others {
                         PeerHistory::NeverRan
                     } else {
                         self.others(at, peers_reachable, without)
@@ -312,11 +309,20 @@ impl ModelState {
                     | Probe::Deep
                     | Probe::Store
                     | Probe::History(_)
-                    | Probe::Peers(_)),
+                    | Probe::PeerData(_)),
                 ) => {
                     panic!("{probe:?}")
                 }
             }
+        }
+    }
+
+    fn store(&self) -> StoreState {
+        match self.backup {
+            Backup::NoStore => StoreState::None,
+            Backup::Nothing => StoreState::Empty,
+            Backup::Old => StoreState::Holds(revision(false)),
+            Backup::All => StoreState::Holds(revision(true)),
         }
     }
 
@@ -327,7 +333,7 @@ impl ModelState {
             .map(|it| {
                 let member = &self.members[it];
                 let answered = if self.old {
-                    PeerAnswer::CannotSay
+                    PeerAnswer::Unsupported
                 } else if peers_reachable && member.pod != Pod::Off {
                     let cluster = member.disk.map_or(self.founded(), |disk| disk.cluster);
                     PeerAnswer::History(History {
@@ -337,7 +343,7 @@ impl ModelState {
                         reaches: None,
                     })
                 } else {
-                    PeerAnswer::Nothing(String::new())
+                    PeerAnswer::Failed(String::new())
                 };
                 (name(it), (answered, self.lease(it, without)))
             })

@@ -4,7 +4,7 @@
 
 use super::data_condition::{DataCondition, Defect, assess_data};
 use super::decision::{Action, Refusal, Wait};
-use super::inputs::{Origin, Probe, StartInputs, Store};
+use super::inputs::{Origin, Probe, StartInputs, StoreState};
 use super::rule::{NEXT_RULE, RuleResult, refuse, start, start_once_lease_is_readable, wait};
 use crate::data_loss::DataPolicy;
 use crate::history::PeerHistory;
@@ -17,14 +17,14 @@ use crate::lease::RunHistory;
 /// rebuilt is replaced even by the backup of another history, which is the only copy left.
 pub(super) fn restore_backup(inputs: &StartInputs) -> RuleResult {
     match &inputs.store {
-        Store::NotYet | Store::Recorded(_) => Err(Probe::Store),
-        Store::None | Store::Empty => NEXT_RULE,
-        Store::Unknown(why) => refuse(Refusal::StoreUnknown { why: why.clone() }),
-        Store::Holds(_) | Store::Contested(_) if inputs.has_peers() => {
+        StoreState::NotYet | StoreState::Recorded(_) => Err(Probe::Store),
+        StoreState::None | StoreState::Empty => NEXT_RULE,
+        StoreState::Unknown(why) => refuse(Refusal::StoreUnknown { why: why.clone() }),
+        StoreState::Holds(_) | StoreState::Contested(_) if inputs.has_peers() => {
             refuse_restore_with_peers(inputs)
         }
-        Store::Contested(why) => refuse(Refusal::StoreContested { why: why.clone() }),
-        Store::Holds(_) => start_once_lease_is_readable(inputs, Action::Restore),
+        StoreState::Contested(why) => refuse(Refusal::StoreContested { why: why.clone() }),
+        StoreState::Holds(_) => start_once_lease_is_readable(inputs, Action::Restore),
     }
 }
 
@@ -35,7 +35,7 @@ fn refuse_restore_with_peers(inputs: &StartInputs) -> RuleResult {
         DataCondition::Usable | DataCondition::Undecidable(_) => String::new(),
     };
 
-    let why = if inputs.ran == RunHistory::Before {
+    let why = if inputs.run_history == RunHistory::Before {
         defect
     } else {
         format!(
@@ -52,7 +52,7 @@ fn refuse_restore_with_peers(inputs: &StartInputs) -> RuleResult {
 pub(super) fn replace_disposable_data(inputs: &StartInputs) -> RuleResult {
     let is_disposable = inputs.data_policy == DataPolicy::Disposable;
     let is_only_copy =
-        inputs.store == Store::None && !inputs.has_peers() && inputs.origin == Origin::New;
+        inputs.store == StoreState::None && !inputs.has_peers() && inputs.origin == Origin::New;
 
     if is_disposable && is_only_copy && find_data_loss(inputs)?.is_some() {
         return start(Action::StartEmpty);
@@ -77,7 +77,7 @@ pub(super) fn refuse_data_loss(inputs: &StartInputs) -> RuleResult {
 
     if defect.is_missing_data() {
         refuse(Refusal::DataLost)
-    } else if inputs.store == Store::Empty {
+    } else if inputs.store == StoreState::Empty {
         refuse(Refusal::StoreEmpty { broken: why })
     } else {
         refuse(Refusal::NoBackup { broken: why })
@@ -91,7 +91,7 @@ fn find_data_loss(inputs: &StartInputs) -> Result<Option<Defect>, Probe> {
         return Ok(None);
     };
 
-    let had_data = !defect.is_missing_data() || inputs.ran == RunHistory::Before;
+    let had_data = !defect.is_missing_data() || inputs.run_history == RunHistory::Before;
     Ok(had_data.then_some(defect))
 }
 
@@ -105,11 +105,11 @@ pub(super) fn clone_source_store(inputs: &StartInputs) -> RuleResult {
         return refuse(Refusal::CloneOfSeveral);
     }
 
-    match &inputs.ran {
+    match &inputs.run_history {
         RunHistory::Before => refuse(Refusal::DataLost),
         RunHistory::Unknown(why) => wait(Wait::Lease { why: why.clone() }),
         // Without a Lease, only an empty store of the member's own shows that this is its first start.
-        RunHistory::NotKept if inputs.store == Store::None => refuse(Refusal::CloneUnproven),
+        RunHistory::NotKept if inputs.store == StoreState::None => refuse(Refusal::CloneUnproven),
         RunHistory::Never | RunHistory::NotKept => start(Action::Clone),
     }
 }
@@ -121,8 +121,8 @@ pub(super) fn clone_source_store(inputs: &StartInputs) -> RuleResult {
 pub(super) fn require_no_previous_cluster(inputs: &StartInputs) -> RuleResult {
     // A single member with a backup store takes a full snapshot when it first starts. An empty store therefore shows
     // that the member has never run, even if the Lease is unreadable.
-    let store_shows_first_start = !inputs.has_peers() && inputs.store == Store::Empty;
-    if let RunHistory::Unknown(why) = &inputs.ran
+    let store_shows_first_start = !inputs.has_peers() && inputs.store == StoreState::Empty;
+    if let RunHistory::Unknown(why) = &inputs.run_history
         && !store_shows_first_start
     {
         return wait(Wait::Lease { why: why.clone() });
@@ -132,8 +132,8 @@ pub(super) fn require_no_previous_cluster(inputs: &StartInputs) -> RuleResult {
         return NEXT_RULE;
     }
 
-    match &inputs.others {
-        PeerHistory::NotYet => Err(Probe::Others),
+    match &inputs.peer_history {
+        PeerHistory::NotYet => Err(Probe::PeerHistory),
         PeerHistory::NeverRan => NEXT_RULE,
         PeerHistory::Ran(member) => wait(Wait::Member {
             member: member.to_string(),

@@ -6,7 +6,7 @@
 use super::decision::{Action, Decision, Refusal, Wait};
 use super::inputs::{LeaseInstruction, Probe, StartInputs};
 use super::rule::{NEXT_RULE, RuleResult, refuse, wait};
-use crate::membership::Cluster;
+use crate::membership::MembershipStatus;
 use crate::recovery::{Instruction, InstructionAction, Order, OrderProgress};
 
 /// Whether the volume records that an order was started before.
@@ -52,17 +52,20 @@ pub(super) fn follow_recovery_order(inputs: &StartInputs) -> RuleResult {
 }
 
 fn volume_records_unfinished_recovery(inputs: &StartInputs) -> bool {
-    let has_interrupted_order = inputs.memory.as_ref().is_some_and(|record| record.begun);
-    inputs.held || has_interrupted_order
+    let has_interrupted_order = inputs
+        .order_record
+        .as_ref()
+        .is_some_and(|record| record.is_incomplete);
+    inputs.is_on_hold || has_interrupted_order
 }
 
 fn follow_instruction(inputs: &StartInputs, instruction: &Instruction) -> RuleResult {
-    let (order, attempt) = match instruction.follow(inputs.memory.as_ref()) {
+    let (order, attempt) = match instruction.follow(inputs.order_record.as_ref()) {
         // An order takes effect once per volume, so a later restart is a normal start.
         InstructionAction::Done => return NEXT_RULE,
         InstructionAction::Hold => (Order::Hold, Attempt::First),
         InstructionAction::Execute(order) => (order, Attempt::First),
-        InstructionAction::End(order) => (order, Attempt::Resumed),
+        InstructionAction::Resume(order) => (order, Attempt::Resumed),
     };
 
     match order {
@@ -88,10 +91,10 @@ fn seed_cluster(
     action: Action,
     attempt: Attempt,
 ) -> RuleResult {
-    if inputs.cluster == Cluster::NotYet {
+    if inputs.cluster == MembershipStatus::NotYet {
         return Err(Probe::Cluster);
     }
-    if inputs.cluster == Cluster::Silent {
+    if inputs.cluster == MembershipStatus::Silent {
         return obey(order, action);
     }
 
@@ -104,14 +107,15 @@ fn seed_cluster(
 /// Joins the seed's cluster. The recovery has superseded the local data, so data with other IDs is no reason to refuse.
 fn join_recovered_cluster(inputs: &StartInputs) -> RuleResult {
     let action = match inputs.cluster {
-        Cluster::NotYet => return Err(Probe::Cluster),
-        Cluster::Silent => return refuse(Refusal::NoClusterToJoin),
-        Cluster::Taken => return refuse(Refusal::NameTaken),
-        Cluster::NotListed | Cluster::OtherCluster => Action::Join,
-        Cluster::Added => Action::Follow,
-        Cluster::Listed | Cluster::SetBack | Cluster::OtherData | Cluster::Elsewhere => {
-            Action::Rejoin
-        }
+        MembershipStatus::NotYet => return Err(Probe::Cluster),
+        MembershipStatus::Silent => return refuse(Refusal::NoClusterToJoin),
+        MembershipStatus::Taken => return refuse(Refusal::NameTaken),
+        MembershipStatus::NotListed | MembershipStatus::OtherCluster => Action::Join,
+        MembershipStatus::Added => Action::Follow,
+        MembershipStatus::Listed
+        | MembershipStatus::SetBack
+        | MembershipStatus::OtherData
+        | MembershipStatus::Elsewhere => Action::Rejoin,
     };
     obey(Order::Join, action)
 }
@@ -126,7 +130,7 @@ impl StartInputs {
         let LeaseInstruction::Order(instruction) = &self.instruction else {
             return None;
         };
-        Some(instruction.follow(self.memory.as_ref()))
+        Some(instruction.follow(self.order_record.as_ref()))
     }
 
     /// Returns the progress to report for a recovery order that `decision` does not execute, because the order is
@@ -151,9 +155,9 @@ impl StartInputs {
                 let why = "the cluster responds, so this member stays in it".to_owned();
                 Some(OrderProgress::Failed { why })
             }
-            InstructionAction::Hold | InstructionAction::Execute(_) | InstructionAction::End(_) => {
-                None
-            }
+            InstructionAction::Hold
+            | InstructionAction::Execute(_)
+            | InstructionAction::Resume(_) => None,
         }
     }
 }

@@ -11,7 +11,7 @@ use super::*;
 use crate::data_loss::DataPolicy;
 use crate::history::PeerHistory;
 use crate::lease::{self, RunHistory};
-use crate::recovery::{Instruction, Memory, Order, OrderProgress};
+use crate::recovery::{Instruction, Order, OrderProgress, OrderRecord};
 use crate::replaced_objects::Mismatch;
 use crate::set_back::PeerData;
 use crate::shared::{Shared, Sharing};
@@ -20,8 +20,8 @@ fn revision(number: i64) -> Revision {
     Revision::new(number).unwrap()
 }
 
-fn readable(log: OnDemand<Revision>, deep: OnDemand<()>) -> Data {
-    Data::Readable {
+fn readable(log: OnDemand<Revision>, deep: OnDemand<()>) -> LocalData {
+    LocalData::Readable {
         database: revision(50),
         log,
         deep,
@@ -35,36 +35,36 @@ fn broken() -> String {
 /// The first start of a single member without a backup store.
 pub(super) fn inputs() -> StartInputs {
     StartInputs {
-        volume: Volume::Ours,
-        data: Data::Absent,
-        rebuilt: OnDemand::Broken(broken()),
-        memory: None,
-        held: false,
-        ran: RunHistory::Never,
+        volume: VolumeOwner::Ours,
+        data: LocalData::Absent,
+        rebuilt_revision: OnDemand::Broken(broken()),
+        order_record: None,
+        is_on_hold: false,
+        run_history: RunHistory::Never,
         instruction: LeaseInstruction::Nothing,
-        store: Store::None,
+        store: StoreState::None,
         backup_history: OnDemand::Found(History::Same),
-        cluster: Cluster::Silent,
-        others: PeerHistory::NeverRan,
-        peers: Some(vec![PeerData::Current; 2]),
+        cluster: MembershipStatus::Silent,
+        peer_history: PeerHistory::NeverRan,
+        peer_data: Some(vec![PeerData::Current; 2]),
         is_multi_member: false,
         sharing: Sharing::default(),
         origin: Origin::New,
         unknown_member: None,
         unlisted_peer: None,
-        mode: Mode::Full,
+        mode: ValidationMode::Full,
         accept_empty_store: false,
         data_policy: DataPolicy::Protected,
         inherited_data: None,
     }
 }
 
-fn all_data() -> Vec<Data> {
+fn all_data() -> Vec<LocalData> {
     let mut all = vec![
-        Data::Absent,
-        Data::Incomplete,
-        Data::Locked,
-        Data::Broken(broken()),
+        LocalData::Absent,
+        LocalData::Incomplete,
+        LocalData::Locked,
+        LocalData::Broken(broken()),
     ];
     let logs = [
         OnDemand::NotYet,
@@ -84,29 +84,29 @@ fn all_data() -> Vec<Data> {
     all
 }
 
-const CLUSTERS: [Cluster; 10] = [
-    Cluster::OtherCluster,
-    Cluster::SetBack,
-    Cluster::OtherData,
-    Cluster::Elsewhere,
-    Cluster::NotYet,
-    Cluster::Listed,
-    Cluster::Added,
-    Cluster::NotListed,
-    Cluster::Taken,
-    Cluster::Silent,
+const CLUSTERS: [MembershipStatus; 10] = [
+    MembershipStatus::OtherCluster,
+    MembershipStatus::SetBack,
+    MembershipStatus::OtherData,
+    MembershipStatus::Elsewhere,
+    MembershipStatus::NotYet,
+    MembershipStatus::Listed,
+    MembershipStatus::Added,
+    MembershipStatus::NotListed,
+    MembershipStatus::Taken,
+    MembershipStatus::Silent,
 ];
 
 /// Returns every combination of data, store, Lease and peer states.
 fn all_inputs() -> Vec<StartInputs> {
-    let holds = |it| Store::Holds(revision(it));
+    let holds = |it| StoreState::Holds(revision(it));
     let unknown = || "503".to_owned();
     let stores = [
-        Store::None,
-        Store::NotYet,
-        Store::Unknown(unknown()),
-        Store::Empty,
-        Store::Contested(unknown()),
+        StoreState::None,
+        StoreState::NotYet,
+        StoreState::Unknown(unknown()),
+        StoreState::Empty,
+        StoreState::Contested(unknown()),
         holds(50),
         holds(60),
     ];
@@ -141,14 +141,14 @@ fn all_inputs() -> Vec<StartInputs> {
     vary(&|it| each(it, data.len(), &|it, n| it.data = data[n].clone()));
     vary(&|it| each(it, stores.len(), &|it, n| it.store = stores[n].clone()));
     vary(&|it| each(it, CLUSTERS.len(), &|it, n| it.cluster = CLUSTERS[n]));
-    vary(&|it| each(it, rans.len(), &|it, n| it.ran = rans[n].clone()));
-    vary(&|it| each(it, 4, &|it, n| it.others = all_others[n].clone()));
+    vary(&|it| each(it, rans.len(), &|it, n| it.run_history = rans[n].clone()));
+    vary(&|it| each(it, 4, &|it, n| it.peer_history = all_others[n].clone()));
     let rebuilt = [
         OnDemand::NotYet,
         OnDemand::Broken(broken()),
         OnDemand::Found(revision(55)),
     ];
-    vary(&|it| each(it, 3, &|it, n| it.rebuilt = rebuilt[n].clone()));
+    vary(&|it| each(it, 3, &|it, n| it.rebuilt_revision = rebuilt[n].clone()));
     vary(&|it| {
         each(it, 4, &|it, n| {
             (it.is_multi_member, it.accept_empty_store) = (n & 1 != 0, n & 2 != 0);
@@ -158,7 +158,7 @@ fn all_inputs() -> Vec<StartInputs> {
 }
 
 fn had_data(inputs: &StartInputs) -> bool {
-    !matches!(inputs.data, Data::Absent | Data::Incomplete)
+    !matches!(inputs.data, LocalData::Absent | LocalData::Incomplete)
 }
 
 #[test]
@@ -166,22 +166,26 @@ fn invariants_hold_for_every_combination() {
     let all = all_inputs();
     assert_eq!(all.len(), 16 * 7 * 10 * 4 * 4 * 3 * 4);
     for inputs in all {
-        let answers = !matches!(inputs.cluster, Cluster::Silent | Cluster::NotYet);
+        let answers = !matches!(
+            inputs.cluster,
+            MembershipStatus::Silent | MembershipStatus::NotYet
+        );
         let new = match decide(&inputs) {
             Ok(Decision::Do(action)) => match action {
-                Action::Keep => matches!(inputs.data, Data::Readable { .. }),
+                Action::Keep => matches!(inputs.data, LocalData::Readable { .. }),
                 Action::Rebuild => {
-                    had_data(&inputs) && inputs.rebuilt == OnDemand::Found(revision(55))
+                    had_data(&inputs) && inputs.rebuilt_revision == OnDemand::Found(revision(55))
                 }
                 Action::Restore => {
-                    !inputs.is_multi_member && matches!(inputs.store, Store::Holds(_))
+                    !inputs.is_multi_member && matches!(inputs.store, StoreState::Holds(_))
                 }
                 Action::Begin => {
-                    let nothing = !had_data(&inputs) && inputs.ran != RunHistory::Before;
-                    let first = matches!(inputs.ran, RunHistory::Never | RunHistory::NotKept)
-                        && inputs.others == PeerHistory::NeverRan
-                        && !answers;
-                    matches!(inputs.store, Store::None | Store::Empty)
+                    let nothing = !had_data(&inputs) && inputs.run_history != RunHistory::Before;
+                    let first =
+                        matches!(inputs.run_history, RunHistory::Never | RunHistory::NotKept)
+                            && inputs.peer_history == PeerHistory::NeverRan
+                            && !answers;
+                    matches!(inputs.store, StoreState::None | StoreState::Empty)
                         && (nothing || inputs.accept_empty_store)
                         && (!inputs.is_multi_member || nothing && first)
                 }
@@ -193,15 +197,15 @@ fn invariants_hold_for_every_combination() {
             Ok(Decision::Wait(_)) => !had_data(&inputs),
             Ok(Decision::Refuse(_)) => true,
             Err(probe) => match (probe, &inputs.data) {
-                (Probe::Log, Data::Readable { log, .. }) => *log == OnDemand::NotYet,
-                (Probe::Deep, Data::Readable { deep, .. }) => *deep == OnDemand::NotYet,
+                (Probe::Log, LocalData::Readable { log, .. }) => *log == OnDemand::NotYet,
+                (Probe::Deep, LocalData::Readable { deep, .. }) => *deep == OnDemand::NotYet,
                 (Probe::Log | Probe::Deep, _) => false,
-                (Probe::Rebuilt, _) => inputs.rebuilt == OnDemand::NotYet,
-                (Probe::Store, _) => inputs.store == Store::NotYet,
-                (Probe::Peers(_), _) => inputs.peers.is_none(),
+                (Probe::Rebuilt, _) => inputs.rebuilt_revision == OnDemand::NotYet,
+                (Probe::Store, _) => inputs.store == StoreState::NotYet,
+                (Probe::PeerData(_), _) => inputs.peer_data.is_none(),
                 (Probe::History(_), _) => inputs.backup_history == OnDemand::NotYet,
-                (Probe::Cluster, _) => inputs.cluster == Cluster::NotYet,
-                (Probe::Others, _) => inputs.others == PeerHistory::NotYet,
+                (Probe::Cluster, _) => inputs.cluster == MembershipStatus::NotYet,
+                (Probe::PeerHistory, _) => inputs.peer_history == PeerHistory::NotYet,
             },
         };
         assert!(new, "{:?} {inputs:?}", decide(&inputs));
@@ -216,7 +220,7 @@ fn validated_data_that_is_not_behind_the_store_is_never_replaced() {
         // The running cluster has all the data that these members could have.
         let no_voter = matches!(
             inputs.cluster,
-            Cluster::NotListed | Cluster::Elsewhere | Cluster::SetBack
+            MembershipStatus::NotListed | MembershipStatus::Elsewhere | MembershipStatus::SetBack
         );
         assert_eq!(replaced, inputs.is_multi_member && no_voter, "{inputs:?}");
     }
@@ -224,53 +228,60 @@ fn validated_data_that_is_not_behind_the_store_is_never_replaced() {
 
 #[test]
 fn single_member_decisions() {
-    let holds = |it| Store::Holds(revision(it));
+    use ValidationMode::{Full, Sanity};
+
+    let holds = |it| StoreState::Holds(revision(it));
     let fresh = || readable(OnDemand::NotYet, OnDemand::NotYet);
     let log = |it| readable(OnDemand::Found(revision(it)), OnDemand::NotYet);
     let deep = |it| readable(OnDemand::NotYet, it);
     let act = |it| Ok(Decision::Do(it));
     let ask = |it| Ok(Decision::Refuse(it));
     for (data, store, mode, expected) in [
-        (fresh(), holds(50), Mode::Sanity, act(Action::Keep)),
-        (fresh(), holds(60), Mode::Sanity, Err(Probe::Log)),
-        (log(60), holds(60), Mode::Sanity, act(Action::Keep)),
-        (log(60), holds(60), Mode::Full, Err(Probe::Deep)),
-        (log(59), holds(60), Mode::Full, act(Action::Restore)),
-        (fresh(), Store::None, Mode::Sanity, act(Action::Keep)),
-        (fresh(), Store::Empty, Mode::Full, Err(Probe::Deep)),
+        (fresh(), holds(50), Sanity, act(Action::Keep)),
+        (fresh(), holds(60), Sanity, Err(Probe::Log)),
+        (log(60), holds(60), Sanity, act(Action::Keep)),
+        (log(60), holds(60), Full, Err(Probe::Deep)),
+        (log(59), holds(60), Full, act(Action::Restore)),
+        (fresh(), StoreState::None, Sanity, act(Action::Keep)),
+        (fresh(), StoreState::Empty, Full, Err(Probe::Deep)),
         (
             deep(OnDemand::Found(())),
-            Store::Empty,
-            Mode::Full,
+            StoreState::Empty,
+            Full,
             act(Action::Keep),
         ),
         (
             deep(OnDemand::Broken(broken())),
             holds(50),
-            Mode::Full,
+            Full,
             act(Action::Restore),
         ),
-        (Data::Absent, holds(50), Mode::Full, act(Action::Restore)),
-        (Data::Absent, Store::Empty, Mode::Full, act(Action::Begin)),
+        (LocalData::Absent, holds(50), Full, act(Action::Restore)),
         (
-            Data::Incomplete,
-            Store::None,
-            Mode::Full,
+            LocalData::Absent,
+            StoreState::Empty,
+            Full,
             act(Action::Begin),
         ),
         (
-            Data::Broken(broken()),
-            Store::None,
-            Mode::Full,
+            LocalData::Incomplete,
+            StoreState::None,
+            Full,
+            act(Action::Begin),
+        ),
+        (
+            LocalData::Broken(broken()),
+            StoreState::None,
+            Full,
             ask(Refusal::NoBackup { broken: broken() }),
         ),
         (
-            Data::Broken(broken()),
-            Store::Empty,
-            Mode::Full,
+            LocalData::Broken(broken()),
+            StoreState::Empty,
+            Full,
             ask(Refusal::StoreEmpty { broken: broken() }),
         ),
-        (Data::Locked, holds(50), Mode::Sanity, ask(Refusal::Locked)),
+        (LocalData::Locked, holds(50), Sanity, ask(Refusal::Locked)),
     ] {
         let it = StartInputs {
             data,
@@ -285,8 +296,8 @@ fn single_member_decisions() {
 #[test]
 fn unreachable_store_is_not_treated_as_empty() {
     let fresh = readable(OnDemand::NotYet, OnDemand::NotYet);
-    for data in [Data::Absent, Data::Broken(broken()), fresh] {
-        let store = Store::Unknown("503".to_owned());
+    for data in [LocalData::Absent, LocalData::Broken(broken()), fresh] {
+        let store = StoreState::Unknown("503".to_owned());
         let next = decide(&StartInputs {
             data,
             store,
@@ -304,7 +315,7 @@ fn backups_of_another_history_do_not_replace_the_data() {
     let of = |continued, deep| {
         decide(&StartInputs {
             data: readable(OnDemand::Found(revision(50)), deep),
-            store: Store::Holds(revision(60)),
+            store: StoreState::Holds(revision(60)),
             backup_history: continued,
             ..inputs()
         })
@@ -342,18 +353,18 @@ fn backups_of_another_history_do_not_replace_the_data() {
 fn corrupt_wal_is_rebuilt_unless_the_backup_is_newer() {
     for data in [
         readable(OnDemand::Broken(broken()), OnDemand::Broken(broken())),
-        Data::Broken(broken()),
+        LocalData::Broken(broken()),
     ] {
         for (store, expected) in [
-            (Store::None, Action::Rebuild),
-            (Store::Empty, Action::Rebuild),
-            (Store::Holds(revision(40)), Action::Rebuild),
-            (Store::Holds(revision(55)), Action::Rebuild),
-            (Store::Holds(revision(56)), Action::Restore),
+            (StoreState::None, Action::Rebuild),
+            (StoreState::Empty, Action::Rebuild),
+            (StoreState::Holds(revision(40)), Action::Rebuild),
+            (StoreState::Holds(revision(55)), Action::Rebuild),
+            (StoreState::Holds(revision(56)), Action::Restore),
         ] {
             let it = StartInputs {
                 data: data.clone(),
-                rebuilt: OnDemand::Found(revision(55)),
+                rebuilt_revision: OnDemand::Found(revision(55)),
                 store,
                 ..inputs()
             };
@@ -363,18 +374,18 @@ fn corrupt_wal_is_rebuilt_unless_the_backup_is_newer() {
 }
 
 fn one_of_three(
-    data: Data,
-    store: Store,
-    cluster: Cluster,
+    data: LocalData,
+    store: StoreState,
+    cluster: MembershipStatus,
     ran: RunHistory,
 ) -> Result<Decision, Probe> {
     decide(&StartInputs {
         data,
         store,
         cluster,
-        ran,
+        run_history: ran,
         is_multi_member: true,
-        mode: Mode::Sanity,
+        mode: ValidationMode::Sanity,
         ..inputs()
     })
 }
@@ -382,14 +393,14 @@ fn one_of_three(
 #[test]
 fn multi_member_decisions() {
     let old = || readable(OnDemand::Found(revision(50)), OnDemand::NotYet);
-    let holds = || Store::Holds(revision(60));
+    let holds = || StoreState::Holds(revision(60));
     let of = one_of_three;
-    let silent = Cluster::Silent;
+    let silent = MembershipStatus::Silent;
     for (data, store, cluster, ran, expected) in [
         (
             old(),
             holds(),
-            Cluster::Listed,
+            MembershipStatus::Listed,
             RunHistory::Before,
             Action::Keep,
         ),
@@ -397,41 +408,41 @@ fn multi_member_decisions() {
         (
             old(),
             holds(),
-            Cluster::NotListed,
+            MembershipStatus::NotListed,
             RunHistory::Never,
             Action::Join,
         ),
         (
-            Data::Absent,
+            LocalData::Absent,
             holds(),
-            Cluster::Listed,
+            MembershipStatus::Listed,
             RunHistory::Before,
             Action::Rejoin,
         ),
         (
-            Data::Broken(broken()),
-            Store::None,
-            Cluster::Listed,
+            LocalData::Broken(broken()),
+            StoreState::None,
+            MembershipStatus::Listed,
             RunHistory::Before,
             Action::Rejoin,
         ),
         (
-            Data::Absent,
+            LocalData::Absent,
             holds(),
-            Cluster::Added,
+            MembershipStatus::Added,
             RunHistory::Never,
             Action::Follow,
         ),
         (
             old(),
             holds(),
-            Cluster::Elsewhere,
+            MembershipStatus::Elsewhere,
             RunHistory::Before,
             Action::Rejoin,
         ),
         (
-            Data::Absent,
-            Store::Empty,
+            LocalData::Absent,
+            StoreState::Empty,
             silent,
             RunHistory::Never,
             Action::Begin,
@@ -444,18 +455,26 @@ fn multi_member_decisions() {
 
 #[test]
 fn member_without_data_or_quorum_does_not_bootstrap() {
-    let (of, silent) = (one_of_three, Cluster::Silent);
+    let (of, silent) = (one_of_three, MembershipStatus::Silent);
     for (data, store, ran) in [
-        (Data::Absent, Store::Holds(revision(60)), RunHistory::Never),
-        (Data::Absent, Store::None, RunHistory::Before),
-        (Data::Broken(broken()), Store::Empty, RunHistory::Never),
+        (
+            LocalData::Absent,
+            StoreState::Holds(revision(60)),
+            RunHistory::Never,
+        ),
+        (LocalData::Absent, StoreState::None, RunHistory::Before),
+        (
+            LocalData::Broken(broken()),
+            StoreState::Empty,
+            RunHistory::Never,
+        ),
     ] {
         let next = of(data, store, silent, ran);
         let asks = matches!(next, Ok(Decision::Refuse(Refusal::NoQuorum { .. })));
         assert!(asks, "{next:?}");
     }
     let unread = RunHistory::Unknown("503".to_owned());
-    let next = of(Data::Absent, Store::None, silent, unread);
+    let next = of(LocalData::Absent, StoreState::None, silent, unread);
     assert!(matches!(next, Ok(Decision::Wait(Wait::Lease { .. }))));
 }
 
@@ -472,7 +491,7 @@ fn recovery_order_takes_precedence() {
             data: data(),
             instruction: instruction(order),
             cluster,
-            memory,
+            order_record: memory,
             is_multi_member: true,
             ..inputs()
         };
@@ -482,15 +501,15 @@ fn recovery_order_takes_precedence() {
     };
     let task = "t".to_owned();
     assert_eq!(
-        of(Order::Hold, Cluster::Listed, None),
+        of(Order::Hold, MembershipStatus::Listed, None),
         (Decision::Wait(Wait::Held { task }), None)
     );
     for (order, cluster, action) in [
-        (Order::Alone, Cluster::Silent, Action::Alone),
-        (Order::Restore, Cluster::Silent, Action::Restore),
-        (Order::Join, Cluster::Listed, Action::Rejoin),
-        (Order::Join, Cluster::Added, Action::Follow),
-        (Order::Join, Cluster::NotListed, Action::Join),
+        (Order::Alone, MembershipStatus::Silent, Action::Alone),
+        (Order::Restore, MembershipStatus::Silent, Action::Restore),
+        (Order::Join, MembershipStatus::Listed, Action::Rejoin),
+        (Order::Join, MembershipStatus::Added, Action::Follow),
+        (Order::Join, MembershipStatus::NotListed, Action::Join),
     ] {
         let expected = (Decision::Obey(order, action), None);
         assert_eq!(of(order, cluster, None), expected);
@@ -498,17 +517,17 @@ fn recovery_order_takes_precedence() {
     }
     for order in [Order::Alone, Order::Restore] {
         // The member stays in the running cluster.
-        let (decision, course) = of(order, Cluster::Listed, None);
+        let (decision, course) = of(order, MembershipStatus::Listed, None);
         assert_eq!(decision, Decision::Do(Action::Keep));
         assert!(matches!(course, Some(OrderProgress::Failed { .. })));
-        let (decision, course) = of(order, Cluster::Listed, begun(order));
+        let (decision, course) = of(order, MembershipStatus::Listed, begun(order));
         assert_eq!(decision, Decision::Refuse(Refusal::InterruptedRecovery));
         assert!(matches!(course, Some(OrderProgress::Failed { .. })));
-        let done = begun(order).map(Memory::done);
+        let done = begun(order).map(OrderRecord::done);
         let expected = (Decision::Do(Action::Keep), Some(OrderProgress::Done));
-        assert_eq!(of(order, Cluster::Silent, done), expected);
+        assert_eq!(of(order, MembershipStatus::Silent, done), expected);
     }
-    let (decision, course) = of(Order::Join, Cluster::Silent, None);
+    let (decision, course) = of(Order::Join, MembershipStatus::Silent, None);
     assert_eq!(decision, Decision::Refuse(Refusal::NoClusterToJoin));
     assert!(matches!(course, Some(OrderProgress::Failed { .. })));
 }
@@ -519,8 +538,8 @@ fn held_member_waits_for_the_next_instruction() {
         decide(&StartInputs {
             data: readable(OnDemand::NotYet, OnDemand::Found(())),
             instruction: LeaseInstruction::Unknown("503".to_owned()),
-            held,
-            memory,
+            is_on_hold: held,
+            order_record: memory,
             ..inputs()
         })
     };
@@ -538,7 +557,7 @@ fn held_member_waits_for_the_next_instruction() {
 #[test]
 fn leaving_member_starts_until_removed_and_does_not_rejoin() {
     use lease::Membership::{Leaves, Left, Stays};
-    let annotated = |says: lease::Membership| LeaseInstruction::of(&says.patch(None));
+    let annotated = |says: lease::Membership| LeaseInstruction::from_lease(&says.patch(None));
     let leaves = annotated(Leaves);
     assert_eq!(leaves, LeaseInstruction::Leave);
     assert_eq!(annotated(Left), LeaseInstruction::Leave);
@@ -546,13 +565,29 @@ fn leaving_member_starts_until_removed_and_does_not_rejoin() {
     let why = "503".to_owned();
     let unread = LeaseInstruction::Unknown(why.clone());
     for (instruction, cluster, next) in [
-        (&leaves, Cluster::Listed, Decision::Do(Action::Keep)),
-        (&leaves, Cluster::Silent, Decision::Do(Action::Keep)),
-        (&leaves, Cluster::NotListed, Decision::Wait(Wait::Left)),
-        (&unread, Cluster::Listed, Decision::Do(Action::Keep)),
+        (
+            &leaves,
+            MembershipStatus::Listed,
+            Decision::Do(Action::Keep),
+        ),
+        (
+            &leaves,
+            MembershipStatus::Silent,
+            Decision::Do(Action::Keep),
+        ),
+        (
+            &leaves,
+            MembershipStatus::NotListed,
+            Decision::Wait(Wait::Left),
+        ),
         (
             &unread,
-            Cluster::NotListed,
+            MembershipStatus::Listed,
+            Decision::Do(Action::Keep),
+        ),
+        (
+            &unread,
+            MembershipStatus::NotListed,
             Decision::Wait(Wait::Unlisted { why }),
         ),
     ] {
@@ -603,9 +638,9 @@ fn rebuildable_data_is_replaced_only_by_its_own_history() {
         ),
     ] {
         let it = StartInputs {
-            data: Data::Broken(broken()),
-            rebuilt: OnDemand::Found(reached),
-            store: Store::Holds(newest),
+            data: LocalData::Broken(broken()),
+            rebuilt_revision: OnDemand::Found(reached),
+            store: StoreState::Holds(newest),
             backup_history: OnDemand::Found(history),
             ..inputs()
         };
@@ -617,8 +652,8 @@ fn rebuildable_data_is_replaced_only_by_its_own_history() {
 fn member_with_peers_and_a_store_is_fully_validated_after_a_crash() {
     let it = StartInputs {
         data: readable(OnDemand::NotYet, OnDemand::NotYet),
-        store: Store::NotYet,
-        cluster: Cluster::Listed,
+        store: StoreState::NotYet,
+        cluster: MembershipStatus::Listed,
         is_multi_member: true,
         ..inputs()
     };
@@ -648,21 +683,21 @@ fn members_behind_the_store_wait_for_a_choice() {
             false,
         ),
         (|it| it.backup_history = OnDemand::Broken(broken()), true),
-        (|it| it.store = Store::Recorded(revision(60)), true),
-        (|it| it.store = Store::Recorded(revision(50)), false),
-        (|it| it.store = Store::Unknown(broken()), false),
-        (|it| it.store = Store::Contested(broken()), false),
-        (|it| it.cluster = Cluster::Listed, false),
+        (|it| it.store = StoreState::Recorded(revision(60)), true),
+        (|it| it.store = StoreState::Recorded(revision(50)), false),
+        (|it| it.store = StoreState::Unknown(broken()), false),
+        (|it| it.store = StoreState::Contested(broken()), false),
+        (|it| it.cluster = MembershipStatus::Listed, false),
         (
-            |it| it.peers = Some(vec![PeerData::Current, PeerData::Unknown]),
+            |it| it.peer_data = Some(vec![PeerData::Current, PeerData::Unknown]),
             false,
         ),
     ];
     for (change, waits) in changes {
         let mut it = StartInputs {
             data: readable(OnDemand::Found(reached), OnDemand::Found(())),
-            store: Store::Holds(newest),
-            peers: Some(vec![PeerData::Behind; 2]),
+            store: StoreState::Holds(newest),
+            peer_data: Some(vec![PeerData::Behind; 2]),
             is_multi_member: true,
             ..inputs()
         };
@@ -681,8 +716,9 @@ fn source_store_is_used_exactly_by_a_single_member_that_never_ran() {
     for mut it in all_inputs().into_iter().filter(|it| !it.accept_empty_store) {
         it.origin = Origin::SourceStore;
         let never_ran = matches!(
-            (&it.ran, &it.store),
-            (RunHistory::Never, Store::None | Store::Empty) | (RunHistory::NotKept, Store::Empty)
+            (&it.run_history, &it.store),
+            (RunHistory::Never, StoreState::None | StoreState::Empty)
+                | (RunHistory::NotKept, StoreState::Empty)
         );
         let decision = decide(&it);
         let expected = never_ran && !had_data(&it) && !it.is_multi_member;
@@ -774,13 +810,16 @@ fn snapshot_leases_stand_in_for_the_store_only_to_keep_current_data() {
             readable(OnDemand::Found(revision(60)), OnDemand::Broken(broken())),
             Err(Probe::Store),
         ),
-        (Data::Absent, Err(Probe::Store)),
+        (LocalData::Absent, Err(Probe::Store)),
     ] {
-        let (store, rebuilt) = (Store::Recorded(revision(60)), OnDemand::Found(revision(60)));
+        let (store, rebuilt) = (
+            StoreState::Recorded(revision(60)),
+            OnDemand::Found(revision(60)),
+        );
         assert_eq!(
             decide(&StartInputs {
                 data,
-                rebuilt,
+                rebuilt_revision: rebuilt,
                 store,
                 ..inputs()
             }),
@@ -792,7 +831,7 @@ fn snapshot_leases_stand_in_for_the_store_only_to_keep_current_data() {
 #[test]
 fn a_replaced_source_member_joins_until_the_move_removes_one_of_its_peers() {
     let mut replaced = StartInputs {
-        cluster: Cluster::NotListed,
+        cluster: MembershipStatus::NotListed,
         is_multi_member: true,
         unknown_member: Some("next-0".into()),
         ..inputs()
@@ -802,7 +841,7 @@ fn a_replaced_source_member_joins_until_the_move_removes_one_of_its_peers() {
     for data in all_data() {
         replaced.data = data;
         replaced.unlisted_peer = None;
-        assert_eq!(joins(&replaced), replaced.data == Data::Absent);
+        assert_eq!(joins(&replaced), replaced.data == LocalData::Absent);
         replaced.unlisted_peer = Some("main-2".into());
         assert!(!joins(&replaced));
     }
@@ -818,7 +857,7 @@ fn disposable_data_changes_only_the_refusals_of_a_single_member_without_a_store(
                 Refusal::DataLost | Refusal::NoBackup { .. }
             ))
         );
-        let expected = if is_lost && inputs.store == Store::None && !inputs.is_multi_member {
+        let expected = if is_lost && inputs.store == StoreState::None && !inputs.is_multi_member {
             Ok(Decision::Do(Action::StartEmpty))
         } else {
             protected
@@ -834,7 +873,7 @@ fn a_member_whose_data_has_another_source_never_starts_empty() {
     for origin in [Origin::Existing, Origin::SourceStore] {
         let inputs = StartInputs {
             origin,
-            ran: RunHistory::Before,
+            run_history: RunHistory::Before,
             data_policy: DataPolicy::Disposable,
             ..inputs()
         };
@@ -848,9 +887,9 @@ fn replaced_objects_do_not_change_the_version_of_a_stopped_cluster() {
     let wait = Decision::Wait(Wait::ObjectsDiffer(Mismatch::Version { data, image }));
 
     for (is_multi_member, cluster, expected) in [
-        (false, Cluster::NotYet, wait.clone()),
-        (true, Cluster::Silent, wait),
-        (true, Cluster::Listed, Decision::Do(Action::Keep)),
+        (false, MembershipStatus::NotYet, wait.clone()),
+        (true, MembershipStatus::Silent, wait),
+        (true, MembershipStatus::Listed, Decision::Do(Action::Keep)),
     ] {
         let decision = decide(&StartInputs {
             data: readable(OnDemand::NotYet, OnDemand::Found(())),
@@ -875,7 +914,7 @@ fn objects_from_before_a_scale_out_do_not_restore_a_backup() {
     ] {
         let decision = decide(&StartInputs {
             data: readable(OnDemand::Found(revision(50)), OnDemand::Found(())),
-            store: Store::Holds(revision(60)),
+            store: StoreState::Holds(revision(60)),
             inherited_data: Some(DataSummary {
                 members: vec![String::new(); members],
                 ..DataSummary::default()

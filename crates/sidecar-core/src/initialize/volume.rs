@@ -5,17 +5,17 @@ use druid_etcd_format::Revision;
 
 use super::data_condition::{DataCondition, Defect, assess_data, compare_with_store};
 use super::decision::{Action, Refusal, Wait};
-use super::inputs::{Data, OnDemand, Probe, StartInputs, Store, Volume};
+use super::inputs::{LocalData, OnDemand, Probe, StartInputs, StoreState, VolumeOwner};
 use super::rule::{NEXT_RULE, RuleResult, refuse, start, wait};
-use crate::membership::Cluster;
+use crate::membership::MembershipStatus;
 use crate::replaced_objects::Mismatch;
 use crate::set_back::only_lags;
 
 /// Refuses to use or change a volume that belongs to another namespace.
 pub(super) fn refuse_foreign_volume(inputs: &StartInputs) -> RuleResult {
     match &inputs.volume {
-        Volume::Ours => NEXT_RULE,
-        Volume::Foreign(owner) => refuse(Refusal::ForeignVolume {
+        VolumeOwner::Ours => NEXT_RULE,
+        VolumeOwner::Foreign(owner) => refuse(Refusal::ForeignVolume {
             owner: owner.clone(),
         }),
     }
@@ -23,7 +23,7 @@ pub(super) fn refuse_foreign_volume(inputs: &StartInputs) -> RuleResult {
 
 /// Refuses to evaluate or replace a database that another process has open.
 pub(super) fn refuse_locked_database(inputs: &StartInputs) -> RuleResult {
-    if inputs.data == Data::Locked {
+    if inputs.data == LocalData::Locked {
         return refuse(Refusal::Locked);
     }
     NEXT_RULE
@@ -32,7 +32,7 @@ pub(super) fn refuse_locked_database(inputs: &StartInputs) -> RuleResult {
 /// Keeps a pod that does not match its data from starting a stopped cluster: see [`crate::replaced_objects`]. In a running
 /// cluster, the operator observes the members and controls their versions.
 pub(super) fn wait_for_matching_objects(inputs: &StartInputs) -> RuleResult {
-    let is_cluster_running = inputs.has_peers() && inputs.cluster != Cluster::Silent;
+    let is_cluster_running = inputs.has_peers() && inputs.cluster != MembershipStatus::Silent;
     if is_cluster_running {
         return NEXT_RULE;
     }
@@ -52,7 +52,7 @@ pub(super) fn wait_for_matching_objects(inputs: &StartInputs) -> RuleResult {
 /// not keep a healthy cluster down. The snapshotter then starts a new timeline, which preserves those writes in the store.
 pub(super) fn wait_if_behind_store(inputs: &StartInputs) -> RuleResult {
     // A single member restores the missing writes, and a member of a running cluster gets them from the leader.
-    let may_form_quorum = inputs.has_peers() && inputs.cluster == Cluster::Silent;
+    let may_form_quorum = inputs.has_peers() && inputs.cluster == MembershipStatus::Silent;
     if !may_form_quorum {
         return NEXT_RULE;
     }
@@ -64,7 +64,7 @@ pub(super) fn wait_if_behind_store(inputs: &StartInputs) -> RuleResult {
         return NEXT_RULE;
     }
 
-    let peers = inputs.peers.as_ref().ok_or(Probe::Peers(newest))?;
+    let peers = inputs.peer_data.as_ref().ok_or(Probe::PeerData(newest))?;
     if only_lags(peers) || backups_have_other_history(inputs, reached)? {
         return NEXT_RULE;
     }
@@ -82,11 +82,11 @@ struct MissingWrites {
 
 /// Returns `None` unless readable data is known to end before the store does.
 fn find_missing_writes(inputs: &StartInputs) -> Result<Option<MissingWrites>, Probe> {
-    let Data::Readable { database, log, .. } = &inputs.data else {
+    let LocalData::Readable { database, log, .. } = &inputs.data else {
         return Ok(None);
     };
 
-    if inputs.store == Store::NotYet {
+    if inputs.store == StoreState::NotYet {
         return Err(Probe::Store);
     }
     let Some(newest) = inputs.store.revision_ahead_of(*database) else {
@@ -104,7 +104,7 @@ fn find_missing_writes(inputs: &StartInputs) -> Result<Option<MissingWrites>, Pr
 /// Returns whether the later backups are proven not to continue this data. An inconclusive comparison does not count,
 /// because the last revision of an old volume is usually compacted in all remaining snapshots.
 fn backups_have_other_history(inputs: &StartInputs, reached: Revision) -> Result<bool, Probe> {
-    let is_store_reachable = matches!(inputs.store, Store::Holds(_));
+    let is_store_reachable = matches!(inputs.store, StoreState::Holds(_));
     match inputs.backup_history {
         OnDemand::NotYet if is_store_reachable => Err(Probe::History(reached)),
         OnDemand::NotYet | OnDemand::Broken(_) => Ok(false),
@@ -132,7 +132,7 @@ pub(super) fn rebuild_wal(inputs: &StartInputs) -> RuleResult {
         return NEXT_RULE;
     };
 
-    let reached = match inputs.rebuilt {
+    let reached = match inputs.rebuilt_revision {
         OnDemand::NotYet => return Err(Probe::Rebuilt),
         OnDemand::Broken(_) => return NEXT_RULE,
         OnDemand::Found(revision) => revision,

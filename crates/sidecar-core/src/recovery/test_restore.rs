@@ -141,7 +141,7 @@ pub enum TooSmall {
 
 impl TooSmall {
     /// Returns the refusal for a pod, with all remedies.
-    pub fn of_pod(self, namespace: &str, pod: &str) -> String {
+    pub fn message_for_pod(self, namespace: &str, pod: &str) -> String {
         match self {
             Self::Quota { .. } => format!("{pod}: {self}"),
             Self::Volume { old_data, .. } => {
@@ -308,7 +308,7 @@ mod tests {
             let refusal = with(free - 1).require_space(size).unwrap_err();
             assert!(
                 refusal
-                    .of_pod("ns", "a-0")
+                    .message_for_pod("ns", "a-0")
                     .contains("kubectl exec a-0 -n ns")
             );
         }

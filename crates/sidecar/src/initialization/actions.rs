@@ -13,7 +13,7 @@ use druid_backup_core::point::Point;
 use druid_backup_core::timeline::{Reason, TimelineId};
 use druid_common::clock;
 use druid_sidecar_core::backup_report::RestoreReport;
-use druid_sidecar_core::initialize::{Action, Data, OnDemand, Probe};
+use druid_sidecar_core::initialize::{Action, LocalData, OnDemand, Probe};
 use druid_sidecar_core::metrics::{Restore, Work};
 
 use super::{InitError, Initializer, RestoreFailure};
@@ -100,7 +100,7 @@ impl Initializer {
         let backups = self.backups.as_ref().ok_or(RestoreFailure::NoStore)?;
 
         // Clients may have seen revisions of the old data that no backup has. The revision bump must exceed them.
-        if let Ok(Data::Readable { database, .. }) = self.data.inspect(&[]).await {
+        if let Ok(LocalData::Readable { database, .. }) = self.data.inspect(&[]).await {
             request.seen = request.seen.max(database);
         }
 
@@ -144,7 +144,7 @@ impl Initializer {
 
     /// Reports a recovery that continues at the revision of the data, without a new timeline.
     async fn publish_unbumped_recovery(&self, config: &MemberConfig) {
-        let Ok(Data::Readable {
+        let Ok(LocalData::Readable {
             log: OnDemand::Found(revision),
             ..
         }) = self.data.inspect(&[Probe::Log]).await

@@ -10,7 +10,7 @@ use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_sidecar_core::discovery::{LastRun, Response, Search};
 use druid_sidecar_core::history::{self, PeerHistory, others};
-use druid_sidecar_core::initialize::{Cluster, Data, StartInputs};
+use druid_sidecar_core::initialize::{LocalData, MembershipStatus, StartInputs};
 use druid_sidecar_core::membership::{PeerState, member_status};
 use druid_sidecar_core::recovery::MemberData;
 use druid_sidecar_core::set_back::PeerData;
@@ -32,8 +32,8 @@ impl Initializer {
         inputs: &mut StartInputs,
     ) -> Result<(), DataError> {
         let retries = match inputs.data {
-            Data::Readable { .. } | Data::Locked => Retries::Never,
-            Data::Absent | Data::Incomplete | Data::Broken(_) => Retries::Several,
+            LocalData::Readable { .. } | LocalData::Locked => Retries::Never,
+            LocalData::Absent | LocalData::Incomplete | LocalData::Broken(_) => Retries::Several,
         };
         let owner = self.data.owner().await?;
         let search = Search::new(inputs, owner, *last_run);
@@ -46,7 +46,7 @@ impl Initializer {
                 .file
                 .unknown_member(&PeerState::List(response.members));
         } else {
-            inputs.cluster = Cluster::Silent;
+            inputs.cluster = MembershipStatus::Silent;
             inputs.unknown_member = None;
         }
 
@@ -59,7 +59,7 @@ impl Initializer {
         // A new instruction may rule out the cluster that was found. The decision must then repeat this probe.
         if Search::new(inputs, owner, lease.last_run) != search {
             *last_run = lease.last_run;
-            inputs.cluster = Cluster::NotYet;
+            inputs.cluster = MembershipStatus::NotYet;
         }
         Ok(())
     }
@@ -70,7 +70,7 @@ impl Initializer {
         response: &Response,
         config: &MemberConfig,
         owner: Option<(MemberId, ClusterId)>,
-    ) -> Result<Cluster, DataError> {
+    ) -> Result<MembershipStatus, DataError> {
         let is_name_taken = self.is_name_taken(response, config).await;
         let status = member_status(
             &PeerState::List(response.members.clone()),
@@ -85,13 +85,15 @@ impl Initializer {
         let status = response.status_of_data(status, owner);
 
         // A member list cannot show that the WAL has lost acknowledged entries. Only etcd's last exit does.
-        if matches!(status, Cluster::Listed | Cluster::Added) && self.data.is_set_back().await? {
-            return Ok(Cluster::SetBack);
+        if matches!(status, MembershipStatus::Listed | MembershipStatus::Added)
+            && self.data.is_set_back().await?
+        {
+            return Ok(MembershipStatus::SetBack);
         }
 
         // The data of another cluster blocks a join only if that cluster may depend on it.
-        if status == Cluster::OtherCluster && !self.has_voter_data().await? {
-            return Ok(Cluster::NotListed);
+        if status == MembershipStatus::OtherCluster && !self.has_voter_data().await? {
+            return Ok(MembershipStatus::NotListed);
         }
         Ok(status)
     }
@@ -150,7 +152,7 @@ impl Initializer {
                     delegate.reaches(&pod_url, revision),
                     is_listening(&peer_url)
                 );
-                PeerData::of(&name, &answer, etcd_runs)
+                PeerData::from_answer(&name, &answer, etcd_runs)
             });
         }
         queries.join_all().await

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use druid_etcd_format::data_dir::summary::DataSummary;
 use druid_sidecar_core::history::PeerHistory;
 use druid_sidecar_core::initialize::{
-    Cluster, Data, Decision, LeaseInstruction, OnDemand, Origin, Probe, StartInputs, Store, decide,
+    Decision, LeaseInstruction, LocalData, MembershipStatus, OnDemand, Origin, Probe, StartInputs,
+    StoreState, decide,
 };
 use druid_sidecar_core::metrics::Work;
 
@@ -42,20 +43,22 @@ impl Initializer {
             match probe {
                 // An inspection replaces the previous result, so it includes the checks that were requested earlier.
                 Probe::Log | Probe::Deep => inputs.data = self.data.inspect(&requested).await?,
-                Probe::Rebuilt => inputs.rebuilt = self.data.revision_after_rebuild().await?,
+                Probe::Rebuilt => {
+                    inputs.rebuilt_revision = self.data.revision_after_rebuild().await?;
+                }
                 Probe::Store => inputs.store = self.probe_store(config, &inputs, store_cache).await,
                 Probe::History(reached) => {
                     inputs.backup_history = self
                         .probe_backup_history(&inputs.store, reached, store_cache)
                         .await?;
                 }
-                Probe::Peers(revision) => {
-                    inputs.peers = Some(self.probe_peer_data(config, revision).await);
+                Probe::PeerData(revision) => {
+                    inputs.peer_data = Some(self.probe_peer_data(config, revision).await);
                 }
                 Probe::Cluster => {
                     Box::pin(self.probe_cluster(config, &mut last_run, &mut inputs)).await?;
                 }
-                Probe::Others => inputs.others = self.probe_peer_history(config).await?,
+                Probe::PeerHistory => inputs.peer_history = self.probe_peer_history(config).await?,
             }
         };
 
@@ -86,7 +89,7 @@ impl Initializer {
         let volume = self.data.claim().await?;
         let data = self.data.inspect(&[]).await?;
 
-        let inherited_data = if let Data::Readable { .. } = data {
+        let inherited_data = if let LocalData::Readable { .. } = data {
             let summary = self.data.inherited_data(lease.identity).await?;
             summary.map(|summary| DataSummary {
                 binary_version: request.version,
@@ -99,17 +102,20 @@ impl Initializer {
         Ok(StartInputs {
             volume,
             data,
-            rebuilt: OnDemand::NotYet,
-            memory: self.data.order_record().await?,
-            held: self.data.is_held().await?,
-            ran: lease.ran,
+            rebuilt_revision: OnDemand::NotYet,
+            order_record: self.data.order_record().await?,
+            is_on_hold: self.data.is_held().await?,
+            run_history: lease.ran,
             instruction: lease.instruction,
             sharing: lease.sharing,
-            store: self.backups.as_ref().map_or(Store::None, |_| Store::NotYet),
+            store: self
+                .backups
+                .as_ref()
+                .map_or(StoreState::None, |_| StoreState::NotYet),
             backup_history: OnDemand::NotYet,
-            cluster: Cluster::NotYet,
-            others: PeerHistory::NotYet,
-            peers: None,
+            cluster: MembershipStatus::NotYet,
+            peer_history: PeerHistory::NotYet,
+            peer_data: None,
             is_multi_member: config.file.several(),
             origin: match config.file.origin() {
                 Origin::New if self.bootstrap.is_some() => Origin::SourceStore,

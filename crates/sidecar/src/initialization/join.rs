@@ -237,7 +237,7 @@ fn own_entry<'a>(members: &'a [Listed], config: &MemberConfig) -> Option<&'a Lis
 }
 
 fn is_this_member(member: &Listed, config: &MemberConfig) -> bool {
-    member.is(&config.name, &config.peer_urls)
+    member.is_member(&config.name, &config.peer_urls)
 }
 
 /// etcd lists an added member without a name until its first start.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use druid_backup_core::history::History;
 use druid_etcd_format::Revision;
-use druid_sidecar_core::initialize::{Data, OnDemand, StartInputs, Store};
+use druid_sidecar_core::initialize::{LocalData, OnDemand, StartInputs, StoreState};
 use tokio::time::timeout;
 
 use super::Initializer;
@@ -32,13 +32,13 @@ pub(super) struct StoreCache {
 #[derive(Debug)]
 struct CachedListing {
     attempted_at: Instant,
-    store: Store,
+    store: StoreState,
 }
 
 /// The result of comparing `store` with data that reaches `reached`.
 #[derive(Debug)]
 struct CachedComparison {
-    store: Store,
+    store: StoreState,
     reached: Revision,
     history: History,
 }
@@ -50,14 +50,14 @@ impl Initializer {
         config: &MemberConfig,
         inputs: &StartInputs,
         cache: &mut StoreCache,
-    ) -> Store {
+    ) -> StoreState {
         let Some(backups) = &self.backups else {
-            return Store::None;
+            return StoreState::None;
         };
 
         // The decision repeats the probe if the revision in the snapshot Leases does not suffice.
-        let is_repeated = inputs.store != Store::NotYet;
-        let has_data = matches!(inputs.data, Data::Readable { .. });
+        let is_repeated = inputs.store != StoreState::NotYet;
+        let has_data = matches!(inputs.data, LocalData::Readable { .. });
 
         if is_repeated || !has_data {
             backups.newest().await
@@ -75,7 +75,7 @@ impl Initializer {
         config: &MemberConfig,
         backups: &StoreBackups,
         cache: &mut StoreCache,
-    ) -> Store {
+    ) -> StoreState {
         if let Some(cached) = &cache.listing
             && cached.attempted_at.elapsed() < LISTING_INTERVAL
         {
@@ -84,8 +84,8 @@ impl Initializer {
 
         let mut store = timeout(OPTIONAL_LISTING_TIMEOUT, backups.newest())
             .await
-            .unwrap_or_else(|_| Store::Unknown("the listing timed out".to_owned()));
-        if let Store::Unknown(why) = &store {
+            .unwrap_or_else(|_| StoreState::Unknown("the listing timed out".to_owned()));
+        if let StoreState::Unknown(why) = &store {
             tracing::warn!(
                 why,
                 "cannot check whether the backup store is ahead of the data"
@@ -108,19 +108,23 @@ impl Initializer {
     async fn last_known_store(
         &self,
         config: &MemberConfig,
-        earlier: Option<Store>,
-    ) -> Option<Store> {
-        if let Some(Store::Holds(_)) = earlier {
+        earlier: Option<StoreState>,
+    ) -> Option<StoreState> {
+        if let Some(StoreState::Holds(_)) = earlier {
             return earlier;
         }
         self.store_from_leases(config).await.or(earlier)
     }
 
     /// Falls back to the snapshot Leases if the listing fails or is slow. Without them, waits for the listing.
-    async fn list_for_single_member(&self, config: &MemberConfig, backups: &StoreBackups) -> Store {
+    async fn list_for_single_member(
+        &self,
+        config: &MemberConfig,
+        backups: &StoreBackups,
+    ) -> StoreState {
         let mut listing = std::pin::pin!(backups.newest());
         match timeout(OPTIONAL_LISTING_TIMEOUT, &mut listing).await {
-            Ok(failed @ Store::Unknown(_)) => {
+            Ok(failed @ StoreState::Unknown(_)) => {
                 self.store_from_leases(config).await.unwrap_or(failed)
             }
             Ok(store) => store,
@@ -132,19 +136,19 @@ impl Initializer {
     }
 
     /// Returns the last backed-up revision that the Leases record for the cluster of the data.
-    async fn store_from_leases(&self, config: &MemberConfig) -> Option<Store> {
+    async fn store_from_leases(&self, config: &MemberConfig) -> Option<StoreState> {
         let cluster = self.data.cluster_id().await.ok()??;
         let names = self.snapshot_leases.as_ref()?;
         let revision = self.leases.backed_up(&config.name, cluster, names).await?;
 
         tracing::warn!(%revision, "cannot list the backup store; comparing the data with the snapshot Leases");
-        Some(Store::Recorded(revision))
+        Some(StoreState::Recorded(revision))
     }
 
     /// Checks whether the backups continue the history of the data, which reaches `reached` with its WAL.
     pub(super) async fn probe_backup_history(
         &self,
-        store: &Store,
+        store: &StoreState,
         reached: Revision,
         cache: &mut StoreCache,
     ) -> Result<OnDemand<History>, DataError> {

@@ -228,10 +228,10 @@ async fn retried_report_does_not_overwrite_a_newer_one() {
         [OrderProgress::Failed { why }, OrderProgress::Done].map(|it| instruction.report(it));
     *keeper.conflicts.lock().unwrap() = 1;
     leases.report(&member, failed).await;
-    assert_eq!(Report::of(&keeper.of("a-0")), None);
+    assert_eq!(OrderReport::from_lease(&keeper.of("a-0")), None);
     leases.report(&member, done.clone()).await;
     tokio::time::sleep(2 * REPORT_RETRY).await;
-    assert_eq!(Report::of(&keeper.of("a-0")), Some(done));
+    assert_eq!(OrderReport::from_lease(&keeper.of("a-0")), Some(done));
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Reports the progress of an order to the operator, through the member Lease.
 
-use druid_sidecar_core::initialize::{Data, LeaseInstruction, Volume};
+use druid_sidecar_core::initialize::{LeaseInstruction, LocalData, VolumeOwner};
 use druid_sidecar_core::recovery::{InstructionAction, MemberData, OrderProgress};
 
 use crate::initialization::Initializer;
@@ -27,7 +27,7 @@ impl Initializer {
         };
 
         let mut report = instruction.report(progress);
-        match &report.course {
+        match &report.progress {
             // The operator chooses between this data and the backup. After a revocation, there is nothing to choose.
             OrderProgress::Holds {
                 data: MemberData::Data { .. },
@@ -81,13 +81,13 @@ impl Initializer {
 
     /// Tries to record a hold and to read the data. A running etcd and another namespace's volume are not faults.
     async fn find_disk_fault(&self) -> Option<DiskFault> {
-        if let Ok(Data::Locked) = self.data.inspect(&[]).await {
+        if let Ok(LocalData::Locked) = self.data.inspect(&[]).await {
             return None;
         }
 
         let written = match self.data.claim().await {
-            Ok(Volume::Foreign(_)) => return None,
-            Ok(Volume::Ours) => self.data.record_hold().await,
+            Ok(VolumeOwner::Foreign(_)) => return None,
+            Ok(VolumeOwner::Ours) => self.data.record_hold().await,
             Err(error) => Err(error),
         };
 

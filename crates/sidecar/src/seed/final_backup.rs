@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::io::{self, Write as _};
 
 use druid_backup::meter::{Channel, Meter};
-use druid_backup::restore::data_dir::verify_database;
+use druid_backup::restore::data_dir::{ReadBackError, verify_database};
 use druid_backup::restore::upload;
 use druid_backup::timelines::{author, write_record};
 use druid_backup_core::CopyError;
@@ -50,8 +50,8 @@ pub(crate) enum FinalBackupError {
     NoClusterId,
     #[error("the system clock is before 1970")]
     ClockBeforeEpoch,
-    #[error("{0}")]
-    Verification(String),
+    #[error(transparent)]
+    Verification(ReadBackError),
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     #[error(transparent)]

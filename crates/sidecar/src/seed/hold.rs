@@ -78,7 +78,7 @@ impl Seed {
         let is_current = lineage == Lineage::Current;
         let recorded = self.blocking(move |seed, _| {
             seed.dir
-                .remember_held_while(&task, is_current)
+                .record_hold_comparison(&task, is_current)
                 .map_err(DataError::from)
         });
         if let Err(error) = recorded.await {
@@ -111,7 +111,7 @@ impl Seed {
 
         let recorded = self.blocking(|seed, _| {
             seed.dir
-                .remember_release(clock::now())
+                .record_release(clock::now())
                 .map_err(DataError::from)
         });
         if let Err(error) = recorded.await {

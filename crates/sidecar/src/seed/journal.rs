@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use druid_backup_core::point::Point;
 use druid_etcd::data_dir::{DataDir, DataDirError};
-use druid_sidecar_core::recovery::{Memory, Order, SeedOutcome};
+use druid_sidecar_core::recovery::{Order, OrderRecord, SeedOutcome};
 use serde::{Deserialize, Serialize};
 use tempfile::{NamedTempFile, PersistError};
 use thiserror::Error;
@@ -44,7 +44,7 @@ pub(crate) struct Journal {
     pub(crate) original_cluster: Option<u64>,
     /// The volume's record before the order.
     #[serde(rename = "earlier")]
-    pub(crate) original_record: Memory,
+    pub(crate) original_record: OrderRecord,
     /// Where the store has the data from before the order.
     #[serde(rename = "previous")]
     pub(crate) undo_point: Option<Point>,
@@ -74,16 +74,16 @@ impl Journal {
     /// Takes the current state of the volume as the original state.
     fn new(task: String, dir: &DataDir) -> Result<Self, DataDirError> {
         // A record that belongs to no task has the same effect as none.
-        let no_order = Memory {
+        let no_order = OrderRecord {
             task: String::new(),
             order: Order::Hold,
-            begun: false,
+            is_incomplete: false,
         };
 
         Ok(Self {
             task,
             original_cluster: cluster_id(dir)?.map(|id| id.0),
-            original_record: dir.recovered()?.unwrap_or(no_order),
+            original_record: dir.order_record()?.unwrap_or(no_order),
             undo_point: None,
             outcome: None,
         })

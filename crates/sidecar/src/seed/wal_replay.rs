@@ -26,9 +26,9 @@ use std::{fs, io};
 
 use druid_etcd::Endpoint;
 use druid_etcd::data_dir::inspect::Inspection;
-use druid_etcd::data_dir::{DataDir, DataDirError};
+use druid_etcd::data_dir::{DataDir, DataDirError, SingleMemberError};
 use druid_etcd_format::Revision;
-use druid_sidecar_core::initialize::{Data, Probe};
+use druid_sidecar_core::initialize::{LocalData, Probe};
 use druid_sidecar_core::yaml;
 use druid_upgrade::etcd::size::read_allowance;
 use serde_json::{Map, Value};
@@ -54,7 +54,7 @@ pub(crate) enum WalReplayError {
     #[error("etcd did not stop cleanly after it had applied the WAL")]
     UncleanStop,
     #[error(transparent)]
-    SingleMember(Box<dyn std::error::Error + Send + Sync>),
+    SingleMember(#[from] SingleMemberError),
     #[error(transparent)]
     Read(#[from] Arc<IsolatedReadError>),
     #[error(transparent)]
@@ -80,7 +80,7 @@ pub(crate) enum IsolatedReadError {
 #[derive(Debug, Error)]
 pub(crate) enum IsolationError {
     #[error("{0}")]
-    Yaml(String),
+    Yaml(druid_common::text::YamlError),
     #[error("the configuration is not a mapping")]
     NotAMapping,
 }
@@ -177,8 +177,7 @@ impl WalReplay {
             ReplayOn::SingleMember | ReplayOn::Survivor => dir.clone(),
         };
         if on != ReplayOn::SingleMember {
-            dir.make_single_member()
-                .map_err(|error| WalReplayError::SingleMember(error.into()))?;
+            dir.make_single_member()?;
         }
 
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?
@@ -309,7 +308,7 @@ impl IsolatedRun {
 impl AppliedDatabase {
     /// etcd serves a write before it commits the database, so the file of a killed etcd may end before `served`.
     fn require_revision(dir: &DataDir, served: i64) -> Result<Self, WalReplayError> {
-        if let Data::Readable {
+        if let LocalData::Readable {
             database: revision, ..
         } = dir.inspect(&[])?.data
             && revision.get() >= served

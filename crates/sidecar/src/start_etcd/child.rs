@@ -11,7 +11,7 @@ use std::thread;
 
 use druid_common::os;
 use druid_etcd::shim::Shim;
-use druid_sidecar_core::marker::End;
+use druid_sidecar_core::marker::EtcdExit;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
@@ -25,7 +25,7 @@ pub(crate) struct Child {
     pub(crate) pid: i32,
     /// `None` once the process is reaped, because its ID may then be reused.
     target: Arc<Mutex<Option<Pid>>>,
-    ended: watch::Receiver<Option<End>>,
+    ended: watch::Receiver<Option<EtcdExit>>,
 }
 
 impl Child {
@@ -76,9 +76,9 @@ impl Child {
     }
 
     /// Waits for etcd to exit.
-    pub(crate) async fn ended(&self) -> End {
+    pub(crate) async fn ended(&self) -> EtcdExit {
         let mut ended = self.ended.clone();
-        let killed = End::Signal(Signal::SIGKILL as i32);
+        let killed = EtcdExit::Signal(Signal::SIGKILL as i32);
         match ended.wait_for(Option::is_some).await {
             Ok(end) => end.unwrap_or(killed),
             // The thread has ended, so the kernel has killed the process.
@@ -88,14 +88,14 @@ impl Child {
 }
 
 /// Reaps children until `pid` exits.
-fn reap_until(pid: Pid, target: &Mutex<Option<Pid>>) -> End {
+fn reap_until(pid: Pid, target: &Mutex<Option<Pid>>) -> EtcdExit {
     loop {
         // Reaping frees the process ID and must not race with `signal`, so wait first and reap under the lock.
         let dead = match os::await_exit(None) {
             Ok(dead) => dead,
             Err(Errno::EINTR) => continue,
             // No child is left: etcd was reaped elsewhere.
-            Err(_) => return End::Signal(Signal::SIGKILL as i32),
+            Err(_) => return EtcdExit::Signal(Signal::SIGKILL as i32),
         };
         let Some(dead) = dead else { continue };
         let mut guard = target.lock().unwrap_or_else(PoisonError::into_inner);
@@ -110,12 +110,12 @@ fn reap_until(pid: Pid, target: &Mutex<Option<Pid>>) -> End {
     }
 }
 
-fn end_of(status: nix::Result<WaitStatus>) -> End {
+fn end_of(status: nix::Result<WaitStatus>) -> EtcdExit {
     if let Ok(WaitStatus::Exited(_, code)) = status {
-        End::Code(code)
+        EtcdExit::Code(code)
     } else if let Ok(WaitStatus::Signaled(_, signal, _)) = status {
-        End::Signal(signal as i32)
+        EtcdExit::Signal(signal as i32)
     } else {
-        End::Signal(Signal::SIGKILL as i32)
+        EtcdExit::Signal(Signal::SIGKILL as i32)
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use druid_common::web::{HttpClient, HttpError, HttpResponse, Trust};
 use druid_sidecar_core::auth::service_gate;
 use druid_sidecar_core::handshake::{self, Handshake, Next, Status};
-use druid_sidecar_core::initialize::Mode;
+use druid_sidecar_core::initialize::ValidationMode;
 use druid_sidecar_core::marker;
 use druid_upgrade::etcd::version::Minor;
 use http::StatusCode;
@@ -83,7 +83,7 @@ impl Sidecar {
     }
 
     /// Waits for a successful initialization, then returns etcd's configuration.
-    pub(crate) async fn prepare(&self, mode: Mode, version: Option<Minor>) -> Bytes {
+    pub(crate) async fn prepare(&self, mode: ValidationMode, version: Option<Minor>) -> Bytes {
         self.initialize(mode, version).await;
         self.config().await
     }
@@ -103,12 +103,12 @@ impl Sidecar {
         }
     }
 
-    async fn initialize(&self, mode: Mode, version: Option<Minor>) {
+    async fn initialize(&self, mode: ValidationMode, version: Option<Minor>) {
         let mut handshake = Handshake::default();
         let mut problems = ThrottledLog::default();
         tracing::info!(
             sidecar = self.url,
-            mode = marker::word(mode),
+            mode = marker::mode_parameter(mode),
             "waiting for initialization"
         );
         loop {
@@ -143,8 +143,12 @@ impl Sidecar {
         Ok(answer.text().parse()?)
     }
 
-    async fn begin(&self, mode: Mode, version: Option<Minor>) -> Result<(), RequestError> {
-        let mode = marker::word(mode);
+    async fn begin(
+        &self,
+        mode: ValidationMode,
+        version: Option<Minor>,
+    ) -> Result<(), RequestError> {
+        let mode = marker::mode_parameter(mode);
         let path = match version {
             Some(version) => format!("/initialization/start?mode={mode}&version={version}"),
             None => format!("/initialization/start?mode={mode}"),

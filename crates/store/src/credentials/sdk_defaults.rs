@@ -198,7 +198,7 @@ pub(super) mod openstack {
             why,
         };
         let file = text::read(&path).map_err(|error| failed(error.to_string()))?;
-        let file: Value = text::yaml(&file).map_err(failed)?;
+        let file: Value = text::yaml(&file).map_err(|error| failed(error.to_string()))?;
         let Some(cloud) = file.get("clouds").and_then(|it| it.get(name)) else {
             return Err(failed("the file does not define this cloud".to_owned()));
         };

@@ -1,6 +1,6 @@
 //! Simulates the operator: scale-out, scale-in, and recovery through orders in the member Leases.
 
-use druid_sidecar_core::recovery::{Instruction, MemberData, Order, OrderProgress, Report};
+use druid_sidecar_core::recovery::{Instruction, MemberData, Order, OrderProgress, OrderReport};
 
 use super::cluster::TestCluster;
 
@@ -107,7 +107,7 @@ impl TestCluster {
     }
 
     fn course(&self, member: usize) -> Option<OrderProgress> {
-        Some(Report::of(&self.leases.of(&format!("a-{member}")))?.course)
+        Some(OrderReport::from_lease(&self.leases.of(&format!("a-{member}")))?.progress)
     }
 
     /// Returns the term, index and revision of a member's data.

@@ -31,8 +31,8 @@ enum Op {
     Fail(u8),
     Compact,
     Ask(RequestedSnapshot),
-    Led,
-    Deposed,
+    Leader,
+    Follower,
     Unknown,
     BreakWatch,
     LoseSpool,
@@ -51,8 +51,8 @@ fn op() -> impl Strategy<Value = Op> {
         1 => Just(Op::Compact),
         1 => any::<bool>().prop_map(|is_final| Op::Ask(RequestedSnapshot::Full { is_final })),
         2 => Just(Op::Ask(RequestedSnapshot::Delta)),
-        2 => Just(Op::Led),
-        1 => Just(Op::Deposed),
+        2 => Just(Op::Leader),
+        1 => Just(Op::Follower),
         1 => Just(Op::Unknown),
         1 => Just(Op::BreakWatch),
         1 => Just(Op::LoseSpool),
@@ -600,8 +600,8 @@ impl ModelState {
                     deadline,
                 });
             }
-            Op::Led => self.send(Event::BecameLeader),
-            Op::Deposed => self.send(Event::BecameFollower),
+            Op::Leader => self.send(Event::BecameLeader),
+            Op::Follower => self.send(Event::BecameFollower),
             Op::Unknown => self.send(Event::LeaderUnknown),
             Op::BreakWatch => {
                 if self.capture.open {

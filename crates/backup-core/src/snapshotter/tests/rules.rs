@@ -218,7 +218,7 @@ fn failed_upload_is_retried_in_order() {
         let again = it.on(Event::Tick, at(now), 0);
         assert!(again.contains(&upload(1, 1)), "{wait}");
     }
-    let Health::Failing { why } = it.state(at(now)).health else {
+    let Health::Failing { message: why } = it.state(at(now)).health else {
         panic!("{:?}", it.state(at(now)));
     };
     assert_eq!(why, "403");
@@ -797,7 +797,7 @@ fn health_follows_the_backup_age() {
     assert_eq!(health(&it, 91), Health::Late { age });
     it.on(Event::Tick, at(91), 0);
     it.on(Event::RevisionReceived(r(10)), at(91), 0);
-    assert!(health(&it, 92).is_good());
+    assert!(health(&it, 92).is_healthy());
     it.on(Event::BecameFollower, at(93), 0);
     assert_eq!(health(&it, 93), Health::Idle);
 }

@@ -13,7 +13,7 @@ use crate::listing::Listing;
 use crate::names::{Key, Kind, Layout, Name, Prefix, UnixSeconds};
 use crate::origin::Origin;
 use crate::retention::{self, FullSnapshotPolicy, Policy};
-use crate::timeline::{Author, Placement, Reason, Standing, Timeline, TimelineId};
+use crate::timeline::{Author, Placement, Reason, Timeline, TimelineId, TimelineStatus};
 use crate::writer::audit::{Audit, Verdict};
 use crate::writer::locate::{Cluster, Evidence, Located, Probe, locate};
 
@@ -103,9 +103,9 @@ impl World {
         Listing::read(&Prefix::default(), listed).with_timelines(self.records.clone())
     }
 
-    pub(super) fn standing(&self, who: usize) -> Standing {
+    pub(super) fn standing(&self, who: usize) -> TimelineStatus {
         let own = &self.clusters[who].snapshotter.as_ref().unwrap().timeline;
-        Standing::of(self.listing().timelines(), own.id)
+        TimelineStatus::new(self.listing().timelines(), own.id)
     }
 
     /// Returns the writes that any snapshot contains.

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use druid_backup_core::copied::{Manifest, Number};
+use druid_backup_core::copied::{Manifest, ManifestNumber};
 use druid_backup_core::copying::{self, CopyPlan, Limits, SnapshotCopy, Stores};
 use druid_backup_core::encryption::plaintext_in_newest_chain;
 use druid_backup_core::listing::Listing;
@@ -150,7 +150,7 @@ impl Transfer {
     async fn prepare_destination(
         &self,
         plan: &CopyPlan,
-        previous_manifest: Option<Number>,
+        previous_manifest: Option<ManifestNumber>,
         summary: &mut CopySummary,
     ) -> Result<(), StoreError> {
         if let Some(manifest) = &plan.manifest {
@@ -179,9 +179,9 @@ impl Transfer {
     async fn write_manifest(
         &self,
         manifest: &Manifest,
-        previous: Option<Number>,
+        previous: Option<ManifestNumber>,
     ) -> Result<(), StoreError> {
-        let key = Number::after(previous).key(&self.to.prefix);
+        let key = ManifestNumber::after(previous).key(&self.to.prefix);
         put_bytes(self.to.store.as_ref(), &key, manifest.to_string().into()).await?;
 
         if let Some(previous) = previous {

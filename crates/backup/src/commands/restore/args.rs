@@ -101,7 +101,7 @@ pub struct Args {
     #[command(flatten)]
     embedded: Embedded,
     #[command(flatten)]
-    pub(super) at: StoreSelection,
+    pub(super) store: StoreSelection,
 }
 
 /// Flags that tune the embedded etcd of etcdbrctl. Accepted for compatibility and ignored.

@@ -34,7 +34,7 @@ pub(super) async fn run(args: &Args, clients: Vec<Client>) -> Result<(), Error> 
     }
     let etcd = Arc::new(move || selected.borrow().clone());
     let (handle, mut task) = snapshots::start(options, etcd, location.store);
-    handle.lead(Leadership::Led).await;
+    handle.set_leadership(Leadership::Leader).await;
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
@@ -44,7 +44,7 @@ pub(super) async fn run(args: &Args, clients: Vec<Client>) -> Result<(), Error> 
         }
     }
     tracing::info!("received shutdown signal");
-    let was_healthy = handle.state().borrow().health.is_good();
+    let was_healthy = handle.state().borrow().health.is_healthy();
     stop(&handle, task).await?;
     // The snapshotter knows nothing of the writes since it lost access. An etcd that has only just stopped, as during a
     // shutdown of the host, is no failure.

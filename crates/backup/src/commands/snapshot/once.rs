@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use druid_backup_core::listing::Object;
 use druid_backup_core::snapshotter::{Answer, Denial, Health};
-use druid_backup_core::timeline::Standing;
+use druid_backup_core::timeline::TimelineStatus;
 use druid_etcd::Client;
 use druid_util::lines::Line;
 use serde::Serialize;
@@ -78,7 +78,7 @@ pub(super) async fn delta(args: &Args, clients: &[Client]) -> Result<(), Error> 
     let (handle, task) =
         snapshots::start(options, Arc::new(move || client.clone()), location.store);
     let notices = handle.notices();
-    handle.lead(Leadership::Led).await;
+    handle.set_leadership(Leadership::Leader).await;
     let taken = tokio::select! {
         taken = request_delta(&handle, within) => taken?,
         Some(why) = repeated_failure(&handle) => return Err(Denial::Failed(why).into()),
@@ -90,7 +90,7 @@ pub(super) async fn delta(args: &Args, clients: &[Client]) -> Result<(), Error> 
     // The snapshotter reports a conflict of a new timeline only with its next audit.
     if let Some(standing) = standing.filter(|it| it.parent.is_some() && it.conflict.is_none())
         && let Ok((listing, _)) = handle.latest().await
-        && let Some(conflict) = Standing::of(listing.timelines(), standing.timeline).conflict
+        && let Some(conflict) = TimelineStatus::new(listing.timelines(), standing.timeline).conflict
     {
         tracing::warn!(%conflict, "the backup store has another history");
     }
@@ -123,7 +123,7 @@ async fn request_delta(
 async fn repeated_failure(handle: &SnapshotterHandle) -> Option<String> {
     let mut state = handle.state();
     loop {
-        if let Health::Failing { why } = &state.borrow_and_update().health {
+        if let Health::Failing { message: why } = &state.borrow_and_update().health {
             return Some(why.clone());
         }
         state.changed().await.ok()?;

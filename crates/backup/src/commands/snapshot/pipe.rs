@@ -39,7 +39,7 @@ pub(super) async fn run(args: &Args, clients: &[Client]) -> Result<(), Error> {
     } else {
         Packing::Plain
     };
-    let keyring = args.at.keys().as_ref().map(Keys::current).transpose()?;
+    let keyring = args.store.keys().as_ref().map(Keys::current).transpose()?;
     let client = match first_with_quorum(clients).await {
         Ok(client) => client,
         Err(failures) => newest_survivor(clients, failures).await?,

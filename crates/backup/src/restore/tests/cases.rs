@@ -265,7 +265,7 @@ fn two_histories_are_refused_and_one_can_be_chosen() {
         refused.contains("two histories") || refused.contains("--base"),
         "{refused}"
     );
-    let chosen = BaseChoice::At("Full-00000000-00000010-9999.gz".to_owned());
+    let chosen = BaseChoice::Named("Full-00000000-00000010-9999.gz".to_owned());
     let restored = fixture.restore_with(Loss::Refused, chosen).unwrap();
     assert_eq!(restored.revision(), 10);
 }

@@ -66,7 +66,7 @@ async fn back_up_with_lease(release: Release, ttl: i64) -> Backup {
     let store = Arc::new(Local::new(store));
     let (handle, task) = snapshots::start(options(root.path()), always(&etcd), store);
     write(&etcd, 0).await;
-    handle.lead(Leadership::Led).await;
+    handle.set_leadership(Leadership::Leader).await;
     let mut state = handle.state();
     let based = state.wait_for(|it| it.base.is_some());
     tokio::time::timeout(TIMEOUT, based).await.unwrap().unwrap();
@@ -113,7 +113,7 @@ fn restored(root: &TempDir, cluster: &Cluster, node: &Node, options: RestoreOpti
             runtime: &runtime,
             location: &location,
             listing: &listing,
-            begin: BaseChoice::Newest,
+            base_choice: BaseChoice::Newest,
             target: Target::Latest,
             loss: Loss::Refused,
             spool: root.path(),
@@ -266,7 +266,7 @@ async fn authentication_stays_on(release: Release) {
     let options = options(root.path());
     let store = Arc::new(Local::new(root.path().join("store")));
     let (handle, task) = snapshots::start(options, always(&etcd), store);
-    handle.lead(Leadership::Led).await;
+    handle.set_leadership(Leadership::Leader).await;
     let full = handle.full(false, TIMEOUT).await;
     assert!(matches!(full, Answer::Taken(_)), "{full:?}");
     let last = etcd.put(b"after", b"2", None, D).await.unwrap();

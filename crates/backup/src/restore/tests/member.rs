@@ -60,7 +60,7 @@ impl Member {
             ..options(fixture.root.path())
         };
         let (handle, task) = snapshots::start(options, always(&self.etcd), store);
-        handle.lead(Leadership::Led).await;
+        handle.set_leadership(Leadership::Leader).await;
         let mut state = handle.state();
         let based = state.wait_for(|it| it.base.is_some());
         tokio::time::timeout(TIMEOUT, based).await.unwrap().unwrap();

@@ -195,7 +195,7 @@ async fn replay_without_etcd(release: Release) {
     let mut plan = Plan {
         members: rows(&live, "members"),
         consistent_index: 0,
-        ..Plan::nobody()
+        ..Plan::without_members()
     };
     let index = &rows(&live, "meta")[&b"consistent_index"[..]];
     plan.consistent_index = u64::from_be_bytes(index.as_slice().try_into().unwrap());
@@ -272,7 +272,7 @@ fn compact(database: &FileAt, writer: &mut Writer) -> druid_backup_core::replay:
     let plan = Plan {
         members: rows(database, "members"),
         consistent_index: druid_backup_core::database::consistent_index(database).unwrap(),
-        ..Plan::nobody().compacted(None)
+        ..Plan::without_members().compacted(None)
     };
     let mut scan = LiveRowScan::new(plan.retained).unwrap();
     let revision = Replay::begin(database, plan.clone(), None, &mut scan)

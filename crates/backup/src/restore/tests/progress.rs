@@ -105,7 +105,12 @@ fn abort_at_any_event_fails_the_restore_and_blames_no_snapshot() {
                 loss: Loss::Accepted,
                 ..source
             };
-            database::replay(&source, &Plan::nobody().compacted(None), &file, &observer)
+            database::replay(
+                &source,
+                &Plan::without_members().compacted(None),
+                &file,
+                &observer,
+            )
         });
         if observer.0.get() == 0 {
             assert_eq!(result.unwrap().report.revision, revision(20));

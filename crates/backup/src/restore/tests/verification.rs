@@ -40,7 +40,7 @@ impl Backed {
         let mut options = options(root.path());
         options.packing = Packing::Plain;
         let (handle, _) = snapshots::start(options, always(&etcd), store);
-        handle.lead(Leadership::Led).await;
+        handle.set_leadership(Leadership::Leader).await;
         let mut state = handle.state();
         let based = state.wait_for(|it| it.base.is_some());
         tokio::time::timeout(TIMEOUT, based).await.unwrap().unwrap();
@@ -145,7 +145,7 @@ impl Backed {
                 runtime: &tokio::runtime::Handle::current(),
                 location: &test.location,
                 listing: &test.listing,
-                begin: BaseChoice::Newest,
+                base_choice: BaseChoice::Newest,
                 target: Target::Latest,
                 loss: Loss::Refused,
                 spool: &test.scratch,

@@ -25,7 +25,7 @@ async fn writer(etcd: &Client, root: &TempDir, name: &str) -> (SnapshotterHandle
     options.config.collection_period = Some(SignedDuration::from_millis(300));
     let store = Arc::new(Local::new(root.path().join("store")));
     let (handle, task) = snapshots::start(options, always(etcd), store);
-    handle.lead(Leadership::Led).await;
+    handle.set_leadership(Leadership::Leader).await;
     (handle, task)
 }
 
@@ -68,7 +68,7 @@ async fn concurrent_writers_leave_a_complete_store() {
     // The first snapshotter loses leadership during a full snapshot.
     let deposed = async {
         tokio::time::sleep(Duration::from_millis(5)).await;
-        old.lead(Leadership::Deposed).await;
+        old.set_leadership(Leadership::Follower).await;
     };
     let (answer, ()) = tokio::join!(old.full(false, TIMEOUT), deposed);
     not_refused(&answer);
@@ -104,7 +104,7 @@ fn restored(root: &TempDir, cluster: &Cluster) -> ReadSoFar {
         runtime: &runtime,
         location: &location,
         listing: &listing,
-        begin: BaseChoice::Newest,
+        base_choice: BaseChoice::Newest,
         target: Target::Latest,
         loss: Loss::Refused,
         spool: root.path(),

@@ -3,7 +3,7 @@
 
 use druid_backup_core::auth::AuthState;
 use druid_backup_core::names::Key;
-use druid_backup_core::timeline::Standing;
+use druid_backup_core::timeline::TimelineStatus;
 use druid_backup_core::writer::audit::Verdict;
 use druid_backup_core::writer::spot_check::SpotCheck;
 use tokio::time::Instant;
@@ -16,7 +16,7 @@ pub(super) struct AuditReport {
     pub(super) verdict: Verdict,
     /// Why the newest chain cannot be restored, although it is listed.
     pub(super) unrestorable: Option<String>,
-    pub(super) standing: Standing,
+    pub(super) standing: TimelineStatus,
     /// etcd's users and roles.
     pub(super) auth: Option<AuthState>,
     /// A snapshot of the newest chain that does not match the encryption keys.
@@ -60,9 +60,9 @@ impl AuditReport {
         let report = Self {
             verdict: audited.verdict,
             unrestorable: audited.unrestorable.clone(),
-            standing: Standing {
+            standing: TimelineStatus {
                 tag_warning: audited.tag_warning.clone(),
-                ..Standing::of(audited.listing.timelines(), own.timeline.id)
+                ..TimelineStatus::new(audited.listing.timelines(), own.timeline.id)
             },
             auth,
             outdated,

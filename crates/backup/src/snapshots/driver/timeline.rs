@@ -14,7 +14,7 @@ use druid_backup_core::history::History;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::names::Key;
 use druid_backup_core::snapshotter::{Event, FullSnapshotReason, StoreView};
-use druid_backup_core::timeline::{Standing, TimelineId};
+use druid_backup_core::timeline::{TimelineId, TimelineStatus};
 use druid_backup_core::writer::audit::{self, Verdict};
 use druid_backup_core::writer::locate::Cluster;
 use druid_backup_core::writer::spot_check::listing_interval;
@@ -104,7 +104,7 @@ impl Surveyed {
         AuditReport {
             verdict,
             unrestorable: None,
-            standing: Standing::of(listing.timelines(), listing.timeline().id),
+            standing: TimelineStatus::new(listing.timelines(), listing.timeline().id),
             auth: self.auth,
             outdated: self.outdated,
             object_count: 0,
@@ -144,7 +144,7 @@ impl Driver {
         self.handover_end = Instant::now() + HANDOVER_PERIOD;
 
         self.feed(Event::Surveyed {
-            store: Box::new(StoreView::of(listing)),
+            store: Box::new(StoreView::from_listing(listing)),
             etcd: surveyed.cluster.revision,
             history: surveyed.history_for_deltas(),
         });
@@ -291,7 +291,7 @@ impl Driver {
         self.outdated = outdated;
     }
 
-    fn publish_standing(&self, standing: Standing) {
+    fn publish_standing(&self, standing: TimelineStatus) {
         if self.standing.borrow().as_ref() == Some(&standing) {
             return;
         }

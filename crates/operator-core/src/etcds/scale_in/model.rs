@@ -7,7 +7,7 @@ mod moving;
 use std::collections::HashSet;
 
 use druid_sidecar_core::history::PeerHistory;
-use druid_sidecar_core::initialize::{self as start, Action, Cluster, Decision, OnDemand};
+use druid_sidecar_core::initialize::{self as start, Action, Decision, MembershipStatus, OnDemand};
 use druid_sidecar_core::lease::RunHistory;
 use druid_upgrade::etcd::cluster::{Answer, ClusterState, ImageCheck, Process, Status};
 use druid_upgrade::etcd::member_template::MemberTemplate;
@@ -208,19 +208,19 @@ impl<const N: usize> ModelState<N> {
         let member = self.members[at];
         let unread = !api && without != DisabledGuard::Lease;
         start::StartInputs {
-            volume: start::Volume::Ours,
+            volume: start::VolumeOwner::Ours,
             data: match member.disk {
-                Disk::Empty => start::Data::Absent,
-                Disk::Behind | Disk::Whole => start::Data::Readable {
+                Disk::Empty => start::LocalData::Absent,
+                Disk::Behind | Disk::Whole => start::LocalData::Readable {
                     database: druid_etcd_format::Revision::FIRST,
                     log: OnDemand::Found(druid_etcd_format::Revision::FIRST),
                     deep: OnDemand::Found(()),
                 },
             },
-            rebuilt: OnDemand::Broken(String::new()),
-            memory: None,
-            held: false,
-            ran: if unread {
+            rebuilt_revision: OnDemand::Broken(String::new()),
+            order_record: None,
+            is_on_hold: false,
+            run_history: if unread {
                 RunHistory::Unknown(String::new())
             } else {
                 RunHistory::Before
@@ -230,21 +230,21 @@ impl<const N: usize> ModelState<N> {
                 (false, true) => start::LeaseInstruction::Leave,
                 (false, false) => start::LeaseInstruction::Nothing,
             },
-            store: start::Store::None,
+            store: start::StoreState::None,
             backup_history: OnDemand::NotYet,
             cluster: match (self.serves(), member.role) {
-                (false, _) => Cluster::Silent,
-                (true, MemberRole::None) => Cluster::NotListed,
-                (true, MemberRole::Learner | MemberRole::Voter) => Cluster::Listed,
+                (false, _) => MembershipStatus::Silent,
+                (true, MemberRole::None) => MembershipStatus::NotListed,
+                (true, MemberRole::Learner | MemberRole::Voter) => MembershipStatus::Listed,
             },
-            peers: None,
-            others: PeerHistory::Ran(name(0)),
+            peer_data: None,
+            peer_history: PeerHistory::Ran(name(0)),
             is_multi_member: self.followed > 1,
             origin: start::Origin::New,
             unknown_member: None,
             unlisted_peer: None,
             sharing: druid_sidecar_core::shared::Sharing::default(),
-            mode: start::Mode::Full,
+            mode: start::ValidationMode::Full,
             accept_empty_store: false,
             inherited_data: None,
             data_policy: druid_sidecar_core::data_loss::DataPolicy::Protected,
@@ -289,17 +289,17 @@ impl ModelState {
         let (stay, leave) = (0..self.wanted, self.wanted..MEMBERS);
         let seen = self.seen(without);
         let step = decide(&ScaleInInputs {
-            seen: &seen,
+            observed: &seen,
             stay: &stay.map(name).collect(),
             leave: &leave.map(name).collect(),
             suspended: false,
             blocker: None,
-            snapshot: false,
-            healthy: RequiredHealth::All,
+            requires_snapshot: false,
+            required_health: RequiredHealth::All,
         });
         match step {
-            Step::Wait(_) => self.announced = false,
-            Step::Done if self.wanted < self.followed => {
+            ScaleInStep::Wait(_) => self.announced = false,
+            ScaleInStep::Done if self.wanted < self.followed => {
                 // If the scale-in was briefly reverted, a member may be about to rejoin.
                 let leaving = &mut self.members[self.wanted..];
                 self.left =
@@ -311,16 +311,18 @@ impl ModelState {
                     member.is_leaving = true;
                 }
             }
-            Step::Done => {
+            ScaleInStep::Done => {
                 self.tidies();
                 self.announced = self.members.iter().any(|it| it.is_leaving);
             }
             // The API server rejects a scale-out from here on.
-            Step::MoveLeader { .. } | Step::Remove(_) if !self.announced => self.announced = true,
-            Step::MoveLeader { to, .. } => {
+            ScaleInStep::MoveLeader { .. } | ScaleInStep::Remove(_) if !self.announced => {
+                self.announced = true;
+            }
+            ScaleInStep::MoveLeader { to, .. } => {
                 self.leader = (0..MEMBERS).find(|it| name(*it) == to);
             }
-            Step::Remove(member) => {
+            ScaleInStep::Remove(member) => {
                 let at = (0..MEMBERS).find(|it| name(*it) == member.name);
                 let at = at.ok_or("somebody else's member is removed")?;
                 if !self.members[at].is_leaving && without != DisabledGuard::Telling {
@@ -336,7 +338,9 @@ impl ModelState {
                     return Err("the quorum is lost");
                 }
             }
-            Step::TakeSnapshot | Step::Compare => return Err("nobody asked for that"),
+            ScaleInStep::TakeSnapshot | ScaleInStep::Compare => {
+                return Err("nobody asked for that");
+            }
         }
         Ok(self)
     }

@@ -29,28 +29,28 @@ fn seen() -> Observation {
 }
 
 /// Returns the next step if the members in `stay` remain.
-fn next(seen: &Observation, stay: &[u64]) -> Step {
+fn next(seen: &Observation, stay: &[u64]) -> ScaleInStep {
     let (stay, leave): (BTreeSet<_>, _) = (1..=5).partition(|it| stay.contains(it));
     decide(&ScaleInInputs {
-        seen,
+        observed: seen,
         stay: &stay.into_iter().map(name).collect(),
         leave: &leave.into_iter().map(name).collect(),
         suspended: false,
         blocker: None,
-        snapshot: true,
-        healthy: RequiredHealth::All,
+        requires_snapshot: true,
+        required_health: RequiredHealth::All,
     })
 }
 
-fn removed_member(step: Step) -> Option<MemberName> {
-    let Step::Remove(member) = step else {
+fn removed_member(step: ScaleInStep) -> Option<MemberName> {
+    let ScaleInStep::Remove(member) = step else {
         return None;
     };
     Some(member.name)
 }
 
-fn blocker_code(step: Step) -> &'static str {
-    let Step::Wait(why) = step else {
+fn blocker_code(step: ScaleInStep) -> &'static str {
+    let ScaleInStep::Wait(why) = step else {
         panic!("{step:?}");
     };
     assert!(!why.remedy().is_empty());
@@ -62,13 +62,13 @@ fn followers_are_removed_first_and_the_leader_after_a_leadership_transfer() {
     let mut seen = seen();
     assert_eq!(removed_member(next(&seen, &[1])), Some(name(3)));
     assert_eq!(removed_member(next(&seen, &[2])), Some(name(3)));
-    assert_eq!(next(&seen, &[1, 2, 3]), Step::Done);
+    assert_eq!(next(&seen, &[1, 2, 3]), ScaleInStep::Done);
     let Answered::Known(listed) = &mut seen.etcd.membership else {
         panic!()
     };
     listed.pop();
     let (from, to) = (name(1), name(2));
-    assert_eq!(next(&seen, &[2]), Step::MoveLeader { from, to });
+    assert_eq!(next(&seen, &[2]), ScaleInStep::MoveLeader { from, to });
     // Learners and unhealthy members are removed first.
     let mut seen = self::seen();
     seen.silent(2);
@@ -119,22 +119,22 @@ fn every_blocker_prevents_a_removal() {
 fn a_removal_waits_for_its_checks_and_for_other_operations() {
     let mut seen = seen();
     seen.snapshot = SnapshotWork::Absent;
-    assert_eq!(next(&seen, &[1]), Step::TakeSnapshot);
+    assert_eq!(next(&seen, &[1]), ScaleInStep::TakeSnapshot);
     seen.snapshot = SnapshotWork::Taken;
     seen.deep_reads = DeepReads::Nothing;
-    assert_eq!(next(&seen, &[1]), Step::Compare);
+    assert_eq!(next(&seen, &[1]), ScaleInStep::Compare);
     // With an unresponsive member that is in neither set, only one of two voters would be healthy.
     let (stay, leave) = ([name(1)].into(), [name(3)].into());
     seen.deep_reads = hashes(true);
     seen.silent(2);
     let mut inputs = ScaleInInputs {
-        seen: &seen,
+        observed: &seen,
         stay: &stay,
         leave: &leave,
         suspended: false,
         blocker: None,
-        snapshot: false,
-        healthy: RequiredHealth::All,
+        requires_snapshot: false,
+        required_health: RequiredHealth::All,
     };
     assert_eq!(blocker_code(decide(&inputs)), "NoMajorityLeft");
     let claim = |activity, task: Option<&str>| Claim {
@@ -150,14 +150,14 @@ fn a_removal_waits_for_its_checks_and_for_other_operations() {
         leave: &BTreeSet::new(),
         ..inputs
     };
-    assert_eq!(decide(&nobody_leaves), Step::Done);
+    assert_eq!(decide(&nobody_leaves), ScaleInStep::Done);
     let during = |task| {
         decide(&ScaleInInputs {
             blocker: Some(task),
             ..nobody_leaves
         })
     };
-    assert_eq!(during(&maintenance), Step::Done);
+    assert_eq!(during(&maintenance), ScaleInStep::Done);
     assert_eq!(blocker_code(during(&recovery)), "TaskAtWork");
     inputs.blocker = Some(&maintenance);
     assert_eq!(blocker_code(decide(&inputs)), "TaskAtWork");

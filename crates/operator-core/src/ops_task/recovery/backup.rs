@@ -62,12 +62,6 @@ impl Backup {
         }
     }
 
-    /// Like [`Self::after_response`], without an error code.
-    #[must_use]
-    pub fn answered(&self, pod: &str, status: u16, body: &[u8]) -> Self {
-        self.after_response(pod, status, None, body)
-    }
-
     /// Returns the state after a pod's response to `/backup/restorable`. A released sidecar sends no error `code`.
     #[must_use]
     pub fn after_response(&self, pod: &str, status: u16, code: Option<&str>, body: &[u8]) -> Self {

@@ -1,7 +1,7 @@
 //! The Kubernetes resources of a member during a recovery: its pod, its PVC, and its Lease, which carries the
 //! operator's instructions and the sidecar's reports.
 
-use druid_sidecar_core::recovery::{Instruction, MemberData, Order, OrderProgress, Report};
+use druid_sidecar_core::recovery::{Instruction, MemberData, Order, OrderProgress, OrderReport};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -18,7 +18,7 @@ pub struct MemberResources {
     /// The operator's instruction in the Lease.
     pub instruction: Option<Instruction>,
     /// The sidecar's report in the Lease.
-    pub report: Option<Report>,
+    pub report: Option<OrderReport>,
     /// The resource version of the Lease.
     pub version: Option<String>,
 }
@@ -37,7 +37,7 @@ pub struct RemovableObject {
 
 impl MemberResources {
     /// Summarizes a member's objects. Unparsable Lease annotations count as absent.
-    pub fn of(
+    pub fn from_objects(
         pod: Option<&Pod>,
         claim: Option<&PersistentVolumeClaim>,
         lease: Option<&Lease>,
@@ -56,8 +56,8 @@ impl MemberResources {
             }),
             claim: claim.map(|claim| RemovableObject::from_metadata(&claim.metadata)),
             lost: (claim_phase == Some("Lost")).then(|| "the PVC has lost its volume".to_owned()),
-            instruction: Instruction::of(&lease).ok().flatten(),
-            report: Report::of(&lease),
+            instruction: Instruction::from_lease(&lease).ok().flatten(),
+            report: OrderReport::from_lease(&lease),
             version,
         }
     }
@@ -75,7 +75,7 @@ impl MemberResources {
     }
 
     /// Returns the sidecar's report if it belongs to `task`.
-    pub(super) fn report_for(&self, task: &str) -> Option<&Report> {
+    pub(super) fn report_for(&self, task: &str) -> Option<&OrderReport> {
         self.report.as_ref().filter(|report| report.task == task)
     }
 
@@ -83,7 +83,7 @@ impl MemberResources {
     pub fn progress(&self, task: &str) -> Option<&OrderProgress> {
         let instruction = self.instruction_of(task)?;
         let report = self.report.as_ref()?;
-        report.answers(instruction).then_some(&report.course)
+        report.answers(instruction).then_some(&report.progress)
     }
 
     pub(super) fn has_completed_order(&self, task: &str) -> bool {
@@ -92,7 +92,7 @@ impl MemberResources {
 
     /// Returns the data that the sidecar reports while it holds for `task`.
     pub fn reported_data(&self, task: &str) -> Option<&MemberData> {
-        match &self.report_for(task)?.course {
+        match &self.report_for(task)?.progress {
             OrderProgress::Holds { data } => Some(data),
             OrderProgress::Done | OrderProgress::Failed { .. } => None,
         }

@@ -11,7 +11,7 @@ use druid_backup_core::point::Point;
 use druid_backup_core::timeline::{REVISION_BUMP, TimelineId};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::recovery::{
-    Instruction, Lineage, MemberData, Memory, Order, OrderProgress, SeedOutcome,
+    Instruction, Lineage, MemberData, Order, OrderProgress, OrderRecord, SeedOutcome,
 };
 use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState, Hashes, Listed, Status};
 use druid_upgrade::etcd::member::MemberId;
@@ -316,7 +316,7 @@ impl ModelState {
                     timeline: None,
                     previous: present(&self.holds[name]).map(point),
                 });
-            if report.course == OrderProgress::Done && !self.cluster.contains(name) {
+            if report.progress == OrderProgress::Done && !self.cluster.contains(name) {
                 self.cluster.push(name.clone());
             }
             if objects.report.as_ref() != Some(&report) {
@@ -1066,10 +1066,10 @@ fn backup_revision_is_recorded_before_any_instruction() {
 #[test]
 fn only_a_completed_earlier_restore_supersedes_other_data() {
     let recovered_by = |order, begun| {
-        Some(Memory {
+        Some(OrderRecord {
             task: "before".to_owned(),
             order,
-            begun,
+            is_incomplete: begun,
         })
     };
     let of = |cluster: &str, revision, recovered_by| MemberData::Data {
@@ -1151,7 +1151,7 @@ fn member_resources_are_parsed_from_objects() {
         .unwrap()
     };
     let waits = pod(json!({ "waiting": {} }));
-    let objects = MemberResources::of(Some(&waits), None, None);
+    let objects = MemberResources::from_objects(Some(&waits), None, None);
     let expected = RemovableObject {
         name: String::new(),
         uid: "p".to_owned(),
@@ -1173,19 +1173,19 @@ fn member_resources_are_parsed_from_objects() {
         json!({ "running": {} }),
         json!({ "terminated": { "exitCode": 1 } }),
     ] {
-        assert!(MemberResources::of(Some(&pod(state)), None, None).may_run_etcd());
+        assert!(MemberResources::from_objects(Some(&pod(state)), None, None).may_run_etcd());
     }
     let claim = |phase: &str| -> PersistentVolumeClaim {
         serde_json::from_value(json!({ "metadata": { "uid": "c" }, "status": { "phase": phase } }))
             .unwrap()
     };
     assert!(
-        MemberResources::of(None, Some(&claim("Lost")), None)
+        MemberResources::from_objects(None, Some(&claim("Lost")), None)
             .lost
             .is_some()
     );
     assert!(
-        MemberResources::of(None, Some(&claim("Bound")), None)
+        MemberResources::from_objects(None, Some(&claim("Bound")), None)
             .lost
             .is_none()
     );
@@ -1196,7 +1196,7 @@ fn member_resources_are_parsed_from_objects() {
     lease["metadata"]["annotations"][druid_sidecar_core::recovery::INSTRUCTION] =
         instruction.to_text().into();
     let lease: Lease = serde_json::from_value(lease).unwrap();
-    let objects = MemberResources::of(None, None, Some(&lease));
+    let objects = MemberResources::from_objects(None, None, Some(&lease));
     assert_eq!(
         (objects.instruction, objects.report),
         (Some(instruction), Some(report))

@@ -1,7 +1,7 @@
 //! Tests the conditions and Events that follow from the sidecars' backup reports.
 
 use druid_backup_core::point::Point;
-use druid_backup_core::timeline::{Conflict, Reason, Standing, TimelineId};
+use druid_backup_core::timeline::{Conflict, Reason, TimelineId, TimelineStatus};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::backup_report::{self, RestoreReport};
 use serde_json::{Value, json};
@@ -33,9 +33,9 @@ fn annotations(patch: &Value) -> BTreeMap<String, String> {
     serde_json::from_value(patch["metadata"]["annotations"].clone()).unwrap()
 }
 
-fn standing(reason: Reason, has_second_writer: bool) -> Option<Standing> {
+fn standing(reason: Reason, has_second_writer: bool) -> Option<TimelineStatus> {
     let (own, others) = ("2-0000000a".parse().unwrap(), vec![TimelineId::INITIAL]);
-    let standing = Standing {
+    let standing = TimelineStatus {
         timeline: own,
         reason,
         parent: Some(TimelineId::INITIAL),
@@ -94,10 +94,11 @@ fn unreadable_tags_change_only_the_message_of_backup_ready() {
     step(&mut inputs, 0);
     let before = find(&inputs.previous, Kind::BackupReady).unwrap().clone();
 
-    lease(&mut inputs, 0).standing = standing(Reason::Restore, false).map(|standing| Standing {
-        tag_warning: Some("grant tags/read".to_owned()),
-        ..standing
-    });
+    lease(&mut inputs, 0).standing =
+        standing(Reason::Restore, false).map(|standing| TimelineStatus {
+            tag_warning: Some("grant tags/read".to_owned()),
+            ..standing
+        });
     step(&mut inputs, 0);
 
     let after = find(&inputs.previous, Kind::BackupReady).unwrap();

@@ -49,7 +49,9 @@ pub(crate) async fn maintain(
         Ok(settings) => (settings, None),
         Err(cause) => (
             Settings::disabled(),
-            Some(SpecError::InvalidMaintenance { cause }),
+            Some(SpecError::InvalidMaintenance {
+                cause: cause.to_string(),
+            }),
         ),
     };
 

@@ -128,7 +128,7 @@ pub(crate) async fn delete_leftover_claims(
             continue;
         };
         let lease = placement.lease(ordinal);
-        let deleted = match LeftoverClaim::of(&claim, pod, started).zip(lease) {
+        let deleted = match LeftoverClaim::classify(&claim, pod, started).zip(lease) {
             None => continue,
             Some((LeftoverClaim::Retained, _)) => false,
             Some((LeftoverClaim::Unused, lease)) => {

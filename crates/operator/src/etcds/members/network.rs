@@ -19,7 +19,7 @@ use druid_upgrade::etcd::version::Minor;
 use druid_upgrade::member_files::Repair;
 use druid_upgrade_engine::checks::Reads;
 use druid_upgrade_engine::downgrade_job::set_downgrade_job;
-use druid_upgrade_engine::repair::repair;
+use druid_upgrade_engine::repair::{RepairError, repair};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tracing::Instrument as _;
@@ -83,7 +83,7 @@ pub(crate) trait Network: Send + Sync {
     /// Starts etcd's downgrade job, or cancels it.
     async fn set_downgrade_job(&self, members: &Members, to: Option<Minor>);
 
-    async fn repair(&self, what: &Repair, members: &Members) -> Result<(), String>;
+    async fn repair(&self, what: &Repair, members: &Members) -> Result<(), RepairError>;
 
     /// Makes the sidecars check at once which member is the leader.
     async fn refresh_leadership(&self, sidecars: &EtcdSidecars<'_>, pods: &[String]);
@@ -192,7 +192,7 @@ impl Network for PodNetwork {
         set_downgrade_job(members, to).await;
     }
 
-    async fn repair(&self, what: &Repair, members: &Members) -> Result<(), String> {
+    async fn repair(&self, what: &Repair, members: &Members) -> Result<(), RepairError> {
         repair(what, members).await
     }
 

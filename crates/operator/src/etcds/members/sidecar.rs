@@ -307,7 +307,7 @@ mod tests {
     async fn taken_for(does: SnapshotBehavior, leads: bool) -> Answered<Verifier> {
         let (client, sidecar) = target();
         let scripted = Scripted::new(&[does]).await;
-        scripted.leads(leads);
+        scripted.set_leader(leads);
         let sidecars = Ports::one("n", "e", scripted.port);
         verifier(&client, &sidecars, &sidecar).await
     }

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use druid_etcd::is_certificate_failure;
 use druid_etcd::observe::Survey;
 use druid_operator_core::pod_blocker::PodBlocker;
 use druid_operator_core::status::{ClaimWarning, Lookup};
 use druid_operator_core::tls::Handshakes;
-use druid_upgrade::etcd::cluster::Answer;
 
 use super::objects::ClusterObjects;
 use crate::etcds::members::clients::Certificates;
@@ -32,11 +30,9 @@ impl ObservedCluster {
     }
 
     pub(crate) fn handshakes(&self) -> Handshakes {
-        let mut answers = self.survey.etcd.members.values();
         if !self.is_unreachable() {
             Handshakes::Accepted
-        } else if answers.any(|it| matches!(it, Answer::Silent(why) if is_certificate_failure(why)))
-        {
+        } else if self.survey.has_certificate_failure {
             Handshakes::Rejected
         } else {
             Handshakes::Unknown

@@ -225,6 +225,7 @@ impl ClusterObjects {
             }
             survey.etcd.membership = Answered::Unknown(why.to_owned());
             survey.etcd.alarms = Answered::Unknown(why.to_owned());
+            survey.has_certificate_failure = false;
         }
         Ok(survey)
     }

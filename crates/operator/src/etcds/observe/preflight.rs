@@ -96,7 +96,7 @@ async fn has_users(
     let has_users = leases
         .iter()
         .filter(|lease| view.spec().members().any(|name| name == lease.name_any()))
-        .filter_map(|lease| AuthReport::of(lease.annotations()))
+        .filter_map(|lease| AuthReport::from_annotations(lease.annotations()))
         .any(|report| report.has_users);
     Ok(Answered::Known(has_users))
 }

@@ -108,8 +108,20 @@ pub(crate) struct MaintenanceResult {
 pub(crate) enum WaitingFor {
     /// An upgrade slot, its turn in the rollout, or the end of a suspension. Each triggers a reconcile.
     Turn(String),
-    /// Any other event, which requires polling.
+    /// The end of other work that blocks a rolling update. A rollout limits this wait.
+    UpdateBlocker(String),
     Others(String),
+}
+
+impl WaitingFor {
+    pub(crate) fn message(&self) -> &str {
+        let (Self::Turn(message) | Self::UpdateBlocker(message) | Self::Others(message)) = self;
+        message
+    }
+
+    pub(crate) fn requires_polling(&self) -> bool {
+        !matches!(self, Self::Turn(_))
+    }
 }
 
 #[derive(Default)]

@@ -100,6 +100,7 @@ pub(crate) fn status_inputs(
         claims: view.observed.claims.clone(),
         live: is_surveyed.then(|| view.observed.survey.etcd.clone()),
         thresholds: view.settings.config.thresholds,
+        restore_bump: view.state.restore_bump,
         previous: previous_status(view),
     }
 }
@@ -187,7 +188,7 @@ fn member_lease(lease: &Lease) -> MemberLease {
         standing: standing(annotations),
         restore: RestoreReport::of(annotations),
         loss: LossReport::from_annotations(annotations),
-        auth: AuthReport::of(annotations),
+        auth: AuthReport::from_annotations(annotations),
         holder: spec.holder_identity,
         renewed: renew_time(lease),
     }

@@ -10,7 +10,7 @@ use druid_upgrade::problem::Diagnostic as _;
 
 use crate::etcds::error::forbidden;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::plan::progress::{Progress, WaitingFor};
+use crate::etcds::plan::progress::Progress;
 use crate::etcds::plan::version::{pending_version, unapproved_version};
 
 /// Returns the outcome for `status.lastOperation`.
@@ -24,9 +24,7 @@ pub(crate) fn outcome(view: &EtcdView<'_>, progress: Progress<'_>) -> Outcome {
         .chain(denied)
         .peekable();
     let outcome = match progress.waiting_for() {
-        Some(WaitingFor::Turn(why) | WaitingFor::Others(why)) if !progress.is_blocked() => {
-            Outcome::Waiting(why.clone())
-        }
+        Some(event) if !progress.is_blocked() => Outcome::Waiting(event.message().to_owned()),
         Some(_) | None => {
             let failures = progress.failures().cloned().collect();
             Outcome::reconciled(

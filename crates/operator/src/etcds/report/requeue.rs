@@ -49,7 +49,11 @@ fn pace(view: &EtcdView<'_>, progress: Progress<'_>) -> Pace {
         Some(step) if serving.count() < view.spec().replicas.into() => Pace::with_unready_pod(step),
         Some(step) => Pace::of(step),
     };
-    if progress.is_blocked() || matches!(progress.waiting_for(), Some(WaitingFor::Others(_))) {
+    if progress.is_blocked()
+        || progress
+            .waiting_for()
+            .is_some_and(WaitingFor::requires_polling)
+    {
         pace = pace.or(Pace::Seldom);
     }
     // No watch reports the end of the update that a scale-out waits for.

@@ -2,12 +2,15 @@
 
 use druid_api::{EtcdStatus, UpgradeStatus};
 use druid_common::clock::now;
+use druid_etcd_format::Revision;
 use druid_operator_core::etcds::{StatusWrite, record_applied_spec};
 use druid_operator_core::maintenance::Reports;
 use druid_operator_core::rollout::record_history;
 use druid_operator_core::status::metrics::EtcdSeries;
-use druid_operator_core::status::operation::{Operation, OperationKind};
-use druid_operator_core::status::{StatusInputs, auth, next_change, status};
+use druid_operator_core::status::operation::{Operation, OperationKind, mark_update_blocked};
+use druid_operator_core::status::{
+    StatusInputs, auth, next_change, restore_bump, start_warning, status,
+};
 use druid_operator_core::upgrade_summary::StatusPhase;
 use druid_util::certificate;
 use jiff::Timestamp;
@@ -36,13 +39,23 @@ pub(crate) struct StatusValidity {
     pub(crate) idle_until: Option<Timestamp>,
 }
 
+/// A status, and the facts that it has only as text.
+pub(crate) struct AssembledStatus {
+    pub(crate) status: EtcdStatus,
+    pub(crate) validity: StatusValidity,
+    /// The bumped revision of the restore that the condition `Restored` describes.
+    pub(crate) restore_bump: Option<Revision>,
+    /// Why members have not started, unless the previous status has reported that.
+    pub(crate) start_warning: Option<String>,
+}
+
 /// Returns the status that reports the observation and the results so far.
 pub(crate) fn assemble_status(
     view: &EtcdView<'_>,
     inputs: StatusInputs,
     progress: Progress<'_>,
     write_gap_milliseconds: Option<i64>,
-) -> Result<(EtcdStatus, StatusValidity), serde_json::Error> {
+) -> Result<AssembledStatus, serde_json::Error> {
     let at = now();
     let observed = status(&inputs, at);
     let mut status = observed.status;
@@ -65,6 +78,9 @@ pub(crate) fn assemble_status(
         outcome: outcome(view, progress),
     };
     operation.apply(&mut status, &run_id(view.etcd), at);
+    if let Some(WaitingFor::UpdateBlocker(_)) = progress.waiting_for() {
+        mark_update_blocked(&mut status);
+    }
     convergence(view, progress, &operation.outcome).apply(&operation, &mut status, at);
 
     if progress.sync.is_spec_applied {
@@ -85,6 +101,8 @@ pub(crate) fn assemble_status(
     let is_in_maintenance = view.state.grants.is_held_for_maintenance();
     record_history(&inputs.previous, &mut status, is_in_maintenance, at);
 
+    let restore_bump = restore_bump(&inputs);
+    let start_warning = start_warning(&inputs, &status);
     let deadline = first_deadline(view, progress, at);
     let validity = StatusValidity {
         until: deadline.into_iter().chain(observed.next_change).min(),
@@ -93,7 +111,12 @@ pub(crate) fn assemble_status(
             .chain(next_change_if_renewed(inputs))
             .min(),
     };
-    Ok((status, validity))
+    Ok(AssembledStatus {
+        status,
+        validity,
+        restore_bump,
+        start_warning,
+    })
 }
 
 /// The engine has not run in an interrupted update, so its last progress message is outdated. A result or a pause
@@ -109,11 +132,12 @@ fn report_interruption(upgrade: &mut UpgradeStatus, view: &EtcdView<'_>, progres
                 | StatusPhase::Succeeded
         )
     );
-    if let Some(WaitingFor::Others(why)) = progress.waiting_for()
+    if let Some(event) = progress.waiting_for()
+        && event.requires_polling()
         && is_update_interrupted(view, progress)
         && !has_stopped
     {
-        upgrade.message = Some(why.clone());
+        upgrade.message = Some(event.message().to_owned());
     }
 }
 

@@ -827,6 +827,7 @@ impl Members {
         let unknown = "nobody answers".to_owned();
         let known = leader.is_some() && changed;
         Survey {
+            has_certificate_failure: false,
             etcd: ClusterState {
                 members: answers,
                 membership: if known {

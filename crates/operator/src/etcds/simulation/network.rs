@@ -16,6 +16,7 @@ use druid_upgrade::etcd::member::{MemberId, MemberName};
 use druid_upgrade::etcd::member_files::MemberFiles;
 use druid_upgrade::etcd::version::Minor;
 use druid_upgrade::member_files::Repair;
+use druid_upgrade_engine::repair::RepairError;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
@@ -123,7 +124,7 @@ impl Network for Members {
         self.set_downgrade_job(members, to);
     }
 
-    async fn repair(&self, what: &Repair, _: &Clients) -> Result<(), String> {
+    async fn repair(&self, what: &Repair, _: &Clients) -> Result<(), RepairError> {
         self.repair(what)
     }
 

@@ -12,7 +12,7 @@
 use druid_etcd::observe::Survey;
 use druid_operator_core::arbiter::{Activity, Claim, Grant};
 use druid_operator_core::etcds::scale_in::{
-    RequiredHealth, ScaleInBlocker, ScaleInInputs, Step, decide,
+    RequiredHealth, ScaleInBlocker, ScaleInInputs, ScaleInStep, decide,
 };
 use druid_operator_core::etcds::{Pace, snapshot_task};
 use druid_upgrade::Needs;
@@ -76,22 +76,22 @@ pub(crate) async fn advance_scale_in(
         match observe_and_decide(context, desired, observer, writer, reads, &verdict).await {
             Err(error @ ReconcileError::Unobserved(_)) => {
                 let unknown = ScaleInBlocker::MembersUnknown(error.to_string());
-                (Step::Wait(unknown), Vec::new())
+                (ScaleInStep::Wait(unknown), Vec::new())
             }
             decided => decided?,
         };
 
     let view = writer.view(desired, observer);
     let blocker = match step {
-        Step::Done => return Ok(finish(apis, &view, result).await?),
-        Step::Wait(blocker) => blocker,
-        Step::TakeSnapshot => {
+        ScaleInStep::Done => return Ok(finish(apis, &view, result).await?),
+        ScaleInStep::Wait(blocker) => blocker,
+        ScaleInStep::TakeSnapshot => {
             let name = snapshot_name(&view);
             let task = snapshot_task(&desired.spec.identity, &name, view.snapshot_timeout());
             apis.create_task(&task).await?;
             ScaleInBlocker::SnapshotTaking(name)
         }
-        Step::Compare | Step::MoveLeader { .. } | Step::Remove(_) => {
+        ScaleInStep::Compare | ScaleInStep::MoveLeader { .. } | ScaleInStep::Remove(_) => {
             // The condition makes the API server reject a scale-out. It is written first, and the next reconcile
             // decides again.
             if scaling_reason(view.etcd) != Some(scale_in.reason()) {
@@ -149,7 +149,7 @@ async fn observe_and_decide(
     writer: &mut StateWriter<'_>,
     reads: &mut ReadCache,
     verdict: &Result<Grant, Claim>,
-) -> Result<(Step, MemberClients), ReconcileError> {
+) -> Result<(ScaleInStep, MemberClients), ReconcileError> {
     let apis = &context.apis;
     observer.observe_for_decision(&desired.spec).await?;
     writer.stage_update_revision(desired, observer);
@@ -175,23 +175,24 @@ async fn observe_and_decide(
     };
     let next_step = |seen: &Observation| {
         decide(&ScaleInInputs {
-            seen,
+            observed: seen,
             stay: &members.stay,
             leave: &members.leave,
             suspended: desired.final_spec().suspended,
             blocker: verdict.as_ref().err(),
-            snapshot: requires_snapshot(&view),
-            healthy: required_health,
+            requires_snapshot: requires_snapshot(&view),
+            required_health,
         })
     };
     let step = next_step(&seen);
-    let (Step::Compare, Ok(grant)) = (&step, verdict) else {
+    let (ScaleInStep::Compare, Ok(grant)) = (&step, verdict) else {
         return Ok((step, clients));
     };
 
     // The members' data is read only after all other checks have passed.
     clients.retain(|(name, _)| is_listed(&seen, name));
     let survey = Survey {
+        has_certificate_failure: false,
         etcd: seen.etcd.clone(),
         listed: Vec::new(),
     };
@@ -211,19 +212,19 @@ async fn observe_and_decide(
 async fn disrupt(
     context: &Context,
     view: &EtcdView<'_>,
-    step: Step,
+    step: ScaleInStep,
     clients: &MemberClients,
     grant: &StoredGrant,
 ) -> Result<AfterScaleIn, ApiError> {
     match step {
-        Step::Remove(member) => {
+        ScaleInStep::Remove(member) => {
             match remove_member(context, view, &member, clients, grant).await? {
                 Removal::Accepted => {}
                 Removal::Failed => return Ok(AfterScaleIn::Requeue(Pace::Often)),
                 Removal::LeaseMissing => return Ok(AfterScaleIn::Continue),
             }
         }
-        Step::MoveLeader { from, to } => {
+        ScaleInStep::MoveLeader { from, to } => {
             move_leader(
                 &*context.network,
                 &view.observed.survey,
@@ -233,7 +234,10 @@ async fn disrupt(
             )
             .await;
         }
-        Step::Done | Step::Wait(_) | Step::TakeSnapshot | Step::Compare => {}
+        ScaleInStep::Done
+        | ScaleInStep::Wait(_)
+        | ScaleInStep::TakeSnapshot
+        | ScaleInStep::Compare => {}
     }
     Ok(AfterScaleIn::Requeue(Pace::Soon))
 }

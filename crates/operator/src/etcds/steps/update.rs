@@ -76,7 +76,9 @@ impl UpdateStep<'_> {
         match rolled {
             Ok(()) => {}
             Err(error @ (ReconcileError::Unobserved(_) | ReconcileError::Evicted(_))) => {
-                result.waiting_for = Some(WaitingFor::Others(format!("{UPDATE_WAITS}: {error}")));
+                result.waiting_for = Some(WaitingFor::UpdateBlocker(format!(
+                    "{UPDATE_WAITS}: {error}"
+                )));
             }
             Err(error) => return Err(error),
         }
@@ -168,7 +170,7 @@ impl UpdateStep<'_> {
             }
             RollPlan::WaitForMove => {
                 let why = "until the source cluster's members have been removed, or the move is rolled back";
-                EngineStart::Wait(WaitingFor::Others(format!("{UPDATE_WAITS} {why}")))
+                EngineStart::Wait(WaitingFor::UpdateBlocker(format!("{UPDATE_WAITS} {why}")))
             }
             RollPlan::WaitForRollout => {
                 let why = "the Etcd waits for its turn in the rollout (kubectl druid upgrade plan)";

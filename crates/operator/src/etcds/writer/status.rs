@@ -7,7 +7,7 @@ use druid_common::clock::now;
 use druid_operator_core::etcds::StatusWrite;
 use druid_operator_core::leases::renew_time;
 use druid_operator_core::render::Spec;
-use druid_operator_core::status::{backup_events, not_started};
+use druid_operator_core::status::backup_events;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 
@@ -21,7 +21,7 @@ use crate::etcds::observe::view::stored_record;
 use crate::etcds::plan::progress::Progress;
 use crate::etcds::report::convergence::progress_deadline;
 use crate::etcds::report::inputs::status_inputs;
-use crate::etcds::report::status::{Reported, StatusValidity, assemble_status, metric_series};
+use crate::etcds::report::status::{AssembledStatus, Reported, assemble_status, metric_series};
 
 impl StateWriter<'_> {
     /// Writes the state and the status now. Call this before an action that must not happen unrecorded.
@@ -32,11 +32,11 @@ impl StateWriter<'_> {
         progress: Progress<'_>,
     ) -> Result<(), ReconcileError> {
         let leases = self.context.apis.leases(self.key).await?;
-        let (status, _) = self.assemble(desired, observer, progress, &leases)?;
+        let assembled = self.assemble(desired, observer, progress, &leases)?;
         drop(leases);
 
-        if !self.is_written(&status) {
-            self.persist(&desired.spec, &status, progress).await?;
+        if !self.is_written(&assembled.status) {
+            self.persist(&desired.spec, &assembled, progress).await?;
         }
         Ok(())
     }
@@ -51,9 +51,9 @@ impl StateWriter<'_> {
         leases: Vec<Lease>,
     ) -> Result<Reported, ReconcileError> {
         self.note_leases(&desired.spec, &leases);
-        let (status, validity) = self.assemble(desired, observer, progress, &leases)?;
+        let assembled = self.assemble(desired, observer, progress, &leases)?;
 
-        let series = metric_series(&self.view(desired, observer), &status, &leases);
+        let series = metric_series(&self.view(desired, observer), &assembled.status, &leases);
         self.context
             .metrics
             .set_etcd(self.key, series, progress.secrets.expiries.clone());
@@ -63,18 +63,26 @@ impl StateWriter<'_> {
         let at = now();
         let since = *self.cache.unwritten_since.get_or_insert(at);
         let is_rolling = progress.update.step.is_some();
-        let mut writing =
-            StatusWrite::of(self.etcd.status.as_ref(), &status, is_rolling, since, at);
-        if writing == StatusWrite::Nothing && !self.is_written(&status) {
+        let mut writing = StatusWrite::of(
+            self.etcd.status.as_ref(),
+            &assembled.status,
+            is_rolling,
+            since,
+            at,
+        );
+        if writing == StatusWrite::Nothing && !self.is_written(&assembled.status) {
             writing = StatusWrite::Now;
         }
 
         match writing {
             StatusWrite::Nothing => self.cache.unwritten_since = None,
-            StatusWrite::Now => self.persist(&desired.spec, &status, progress).await?,
+            StatusWrite::Now => self.persist(&desired.spec, &assembled, progress).await?,
             StatusWrite::At(_) => {}
         }
-        Ok(Reported { writing, validity })
+        Ok(Reported {
+            writing,
+            validity: assembled.validity,
+        })
     }
 
     fn note_leases(&mut self, spec: &Spec, leases: &[Lease]) {
@@ -89,20 +97,24 @@ impl StateWriter<'_> {
         }
     }
 
-    /// Stages the progress deadline, on which the status depends, and returns the status.
+    /// Returns the status, and stages the parts of the state that belong to it.
     fn assemble(
         &mut self,
         desired: &DesiredEtcd,
         observer: &Observer<'_>,
         progress: Progress<'_>,
         leases: &[Lease],
-    ) -> Result<(EtcdStatus, StatusValidity), serde_json::Error> {
+    ) -> Result<AssembledStatus, serde_json::Error> {
         self.store.current.progress_deadline =
             progress_deadline(&self.view(desired, observer), progress);
 
         let view = self.view(desired, observer);
         let inputs = status_inputs(&view, leases, &self.cache.clocks, progress);
-        assemble_status(&view, inputs, progress, observer.write_gap_milliseconds())
+        let assembled =
+            assemble_status(&view, inputs, progress, observer.write_gap_milliseconds())?;
+
+        self.store.current.restore_bump = assembled.restore_bump;
+        Ok(assembled)
     }
 
     /// Returns whether the state ConfigMap and the status already hold `status`, as far as the CRD allows.
@@ -115,10 +127,11 @@ impl StateWriter<'_> {
     async fn persist(
         &mut self,
         spec: &Spec,
-        status: &EtcdStatus,
+        assembled: &AssembledStatus,
         progress: Progress<'_>,
     ) -> Result<(), ReconcileError> {
         let apis = &self.context.apis;
+        let status = &assembled.status;
         let written = self
             .store
             .write(apis, &spec.identity, &self.etcd, status)
@@ -140,7 +153,7 @@ impl StateWriter<'_> {
             unwritten.revisions.clone_from(&self.revisions);
         }
 
-        self.publish_events(spec, before.as_ref(), status, progress)
+        self.publish_events(spec, before.as_ref(), assembled, progress)
             .await;
         Ok(())
     }
@@ -150,10 +163,11 @@ impl StateWriter<'_> {
         &self,
         spec: &Spec,
         before: Option<&EtcdStatus>,
-        after: &EtcdStatus,
+        assembled: &AssembledStatus,
         progress: Progress<'_>,
     ) {
         let apis = &self.context.apis;
+        let after = &assembled.status;
 
         if let Some(summary) = &progress.update.summary
             && let Some(event) = summary.event(before.and_then(|status| status.upgrade.as_ref()))
@@ -161,14 +175,12 @@ impl StateWriter<'_> {
             apis.publish_event(&self.etcd, &event).await;
         }
 
-        if let Some(why) = not_started(after)
-            && before.and_then(not_started) != Some(why)
-        {
+        if let Some(why) = &assembled.start_warning {
             apis.warn(&self.etcd, "Start", "MemberNotStarted", why)
                 .await;
         }
 
-        for (action, event) in backup_events(before, after) {
+        for (action, event) in backup_events(before, after, assembled.restore_bump) {
             apis.report(
                 &self.etcd,
                 &action,

@@ -105,7 +105,7 @@ async fn foreign_job_is_reported_and_kept() {
 async fn job_result_is_found_without_a_leader() {
     let ns = TestNamespace::new("headless").await;
     let sidecar = Scripted::new(&[]).await;
-    sidecar.leads(false);
+    sidecar.set_leader(false);
     sidecar.store_snapshot(druid_common::clock::now());
     ns.etcd("main", sidecar.port, 1).await;
     let _operator = ns.fixture.operator();

@@ -84,8 +84,8 @@ impl Scripted {
     }
 
     /// Sets whether the member is the leader.
-    pub(crate) fn leads(&self, so: bool) {
-        self.script.leads.store(so, Ordering::SeqCst);
+    pub(crate) fn set_leader(&self, is_leader: bool) {
+        self.script.leads.store(is_leader, Ordering::SeqCst);
     }
 
     /// Completes the requests that hang, and all later ones.

@@ -207,7 +207,7 @@ async fn only_the_leaders_sidecar_gets_the_request() {
     assert_eq!((leader.posts(), follower.posts()), (3, 0));
 
     // Without a leader, no snapshot is requested, and the error lists each sidecar's role.
-    leader.leads(false);
+    leader.set_leader(false);
     fixture
         .snapshot("nobody", "main", json!({ "type": "full" }))
         .await;
@@ -220,7 +220,7 @@ async fn only_the_leaders_sidecar_gets_the_request() {
         text.contains("main-0 is not the leader, main-1 is not the leader"),
         "{text}"
     );
-    leader.leads(true);
+    leader.set_leader(true);
     fixture.state("nobody", "Succeeded").await;
     assert_eq!((leader.posts(), follower.posts()), (4, 0));
 }

@@ -10,8 +10,8 @@ use druid_backup_core::writer::locate::{self, Evidence, Located};
 use druid_etcd_format::Revision;
 
 use super::super::{
-    Action, Cluster, Data, Decision, LeaseInstruction, OnDemand, Probe, StartInputs, Store, decide,
-    tests,
+    Action, Decision, LeaseInstruction, LocalData, MembershipStatus, OnDemand, Probe, StartInputs,
+    StoreState, decide, tests,
 };
 use crate::continuity::tests::{Bucket, Disk, OWN, SECOND, fingerprint};
 use crate::continuity::{LocalHistory, TaskHold};
@@ -248,39 +248,39 @@ impl State {
         let timelines = self.bucket.listing.timelines();
         let own = timelines.default_for(Some(OWN)).ok();
         let mut inputs = StartInputs {
-            data: local.map_or(Data::Absent, |it| Data::Readable {
+            data: local.map_or(LocalData::Absent, |it| LocalData::Readable {
                 database: it.database,
                 log: OnDemand::Found(it.reached),
                 deep: OnDemand::Found(()),
             }),
-            ran: RunHistory::Before,
+            run_history: RunHistory::Before,
             instruction: self
                 .life
                 .kept
                 .map_or(LeaseInstruction::Nothing, LeaseInstruction::KeepVolumes),
             store: match own.and_then(|it| timelines.get(it)?.last()) {
-                _ if self.without == Without::StoreCheck => Store::None,
-                Some(last) => Store::Holds(last),
-                None => Store::Contested(String::new()),
+                _ if self.without == Without::StoreCheck => StoreState::None,
+                Some(last) => StoreState::Holds(last),
+                None => StoreState::Contested(String::new()),
             },
             backup_history: OnDemand::NotYet,
             cluster: match self.served() {
                 Some(_) if member.panicked && self.without != Without::PanicMarker => {
-                    Cluster::SetBack
+                    MembershipStatus::SetBack
                 }
-                Some(_) => Cluster::Listed,
-                None => Cluster::Silent,
+                Some(_) => MembershipStatus::Listed,
+                None => MembershipStatus::Silent,
             },
-            peers: None,
+            peer_data: None,
             is_multi_member: self.life.members.len() > 1,
             ..tests::inputs()
         };
         // The first listing times out, and the snapshot Leases are current.
         let listed = inputs.store.clone();
-        if let Store::Holds(last) = &listed
+        if let StoreState::Holds(last) = &listed
             && (self.scenario == Scenario::Single || self.scenario == Scenario::Three && crashed)
         {
-            inputs.store = Store::Recorded(if self.without == Without::SnapshotLeases {
+            inputs.store = StoreState::Recorded(if self.without == Without::SnapshotLeases {
                 Revision::FIRST
             } else {
                 *last
@@ -290,7 +290,9 @@ impl State {
             match decide(&inputs) {
                 Err(Probe::Store) => inputs.store = listed.clone(),
                 Ok(decision) => return decision,
-                Err(Probe::Peers(newest)) => inputs.peers = Some(self.peers(at, down, newest)),
+                Err(Probe::PeerData(newest)) => {
+                    inputs.peer_data = Some(self.peers(at, down, newest));
+                }
                 Err(Probe::History(_)) => {
                     let listing = self.bucket.listing.on(own.unwrap());
                     inputs.backup_history =

@@ -8,7 +8,8 @@ use druid_etcd_format::data_dir::ClusterId;
 use druid_upgrade::etcd::member::MemberId;
 
 use super::super::{
-    Action, Cluster, Data, Decision, LeaseInstruction, OnDemand, StartInputs, Store, decide, tests,
+    Action, Decision, LeaseInstruction, LocalData, MembershipStatus, OnDemand, StartInputs,
+    StoreState, decide, tests,
 };
 use super::name;
 use crate::discovery::{LastRun, Responder, Response, Search};
@@ -156,18 +157,20 @@ impl State {
         let is_marked =
             is_source && (api || member.disk.is_some()) && self.without != Without::Mark;
         StartInputs {
-            data: member.disk.map_or(Data::Absent, |_| Data::Readable {
-                database: Revision::FIRST,
-                log: OnDemand::Found(Revision::FIRST),
-                deep: OnDemand::Found(()),
-            }),
+            data: member
+                .disk
+                .map_or(LocalData::Absent, |_| LocalData::Readable {
+                    database: Revision::FIRST,
+                    log: OnDemand::Found(Revision::FIRST),
+                    deep: OnDemand::Found(()),
+                }),
             instruction: match (api, member.must_join) {
                 (false, _) => LeaseInstruction::Unknown(String::new()),
                 (true, true) => LeaseInstruction::Order(Instruction::new("t", Order::Join)),
                 (true, false) => LeaseInstruction::Nothing,
             },
-            store: Store::Holds(Revision::FIRST),
-            cluster: Cluster::Silent,
+            store: StoreState::Holds(Revision::FIRST),
+            cluster: MembershipStatus::Silent,
             is_multi_member: !is_source,
             sharing: Sharing {
                 shared: is_marked.then(Shared::default),

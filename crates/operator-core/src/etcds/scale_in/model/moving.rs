@@ -166,7 +166,7 @@ impl<const N: usize> Move<N> {
         let mut inputs = self.model.inputs(at, true, DisabledGuard::Nothing);
         if at < self.sources {
             (inputs.store, inputs.is_multi_member) =
-                (start::Store::Holds(Revision::FIRST), self.sources > 1);
+                (start::StoreState::Holds(Revision::FIRST), self.sources > 1);
             let is_marked = self.is_observed || self.is_announced && self.has(Guard::Announcement);
             (inputs.sharing.shared, inputs.sharing.is_retired) =
                 (is_marked.then(Shared::default), self.is_retired);
@@ -181,19 +181,19 @@ impl<const N: usize> Move<N> {
                 .map(name);
         } else {
             // The worst case: no evidence that any member has ever run.
-            (inputs.ran, inputs.others) = (RunHistory::Never, PeerHistory::NeverRan);
+            (inputs.run_history, inputs.peer_history) = (RunHistory::Never, PeerHistory::NeverRan);
             if self.has(Guard::Origin) {
                 inputs.origin = start::Origin::Existing;
             }
         }
         if !reached {
-            inputs.cluster = Cluster::Silent;
+            inputs.cluster = MembershipStatus::Silent;
         }
         if self.stores == Stores::Unreachable {
             // The snapshot Leases stand in for the store where the decision accepts them.
-            inputs.store = start::Store::Recorded(Revision::FIRST);
+            inputs.store = start::StoreState::Recorded(Revision::FIRST);
             if start::decide(&inputs) == Err(start::Probe::Store) {
-                inputs.store = start::Store::Unknown(String::new());
+                inputs.store = start::StoreState::Unknown(String::new());
             }
         }
         let decision = start::decide(&inputs).map_err(|_| "the model lacks an input")?;
@@ -284,7 +284,7 @@ impl<const N: usize> Move<N> {
     fn scale_in(mut self) -> Result<Self, Fault> {
         let (stay, leave) = self.sides();
         let step = decide(&ScaleInInputs {
-            seen: &self.model.seen(if self.has(Guard::Health) {
+            observed: &self.model.seen(if self.has(Guard::Health) {
                 DisabledGuard::Nothing
             } else {
                 DisabledGuard::Health
@@ -293,8 +293,8 @@ impl<const N: usize> Move<N> {
             leave: &leave.map(name).collect(),
             suspended: false,
             blocker: None,
-            snapshot: false,
-            healthy: if self.has(Guard::Majority) {
+            requires_snapshot: false,
+            required_health: if self.has(Guard::Majority) {
                 RequiredHealth::Majority
             } else {
                 RequiredHealth::All
@@ -302,8 +302,8 @@ impl<const N: usize> Move<N> {
         });
         let number = |of: &MemberName| (0..N).find(|it| name(*it) == *of).unwrap();
         match step {
-            Step::MoveLeader { to, .. } => self.model.leader = Some(number(&to)),
-            Step::Remove(member) => {
+            ScaleInStep::MoveLeader { to, .. } => self.model.leader = Some(number(&to)),
+            ScaleInStep::Remove(member) => {
                 let at = number(&member.name);
                 let member = &mut self.model.members[at];
                 // The target marks only its own Leases as leaving.
@@ -312,14 +312,14 @@ impl<const N: usize> Move<N> {
                     return Err("a removal costs the quorum");
                 }
             }
-            Step::Done if self.phase == Phase::Finishing => self.phase = Phase::Finished,
-            Step::Done => {
+            ScaleInStep::Done if self.phase == Phase::Finishing => self.phase = Phase::Finished,
+            ScaleInStep::Done => {
                 return Ok(Self {
                     phase: Phase::Deleted,
                     ..self.stop(self.target())
                 });
             }
-            Step::Wait(_) | Step::TakeSnapshot | Step::Compare => {}
+            ScaleInStep::Wait(_) | ScaleInStep::TakeSnapshot | ScaleInStep::Compare => {}
         }
         Ok(self)
     }

@@ -117,8 +117,12 @@ fn broken_disk_needs_allow_data_loss_and_keeps_its_claim_only_if_it_may_be_ahead
 
 #[test]
 fn intact_part_of_a_damaged_backup_is_restored_unless_a_member_has_more() {
-    let backup =
-        Backup::NotChecked.answered("m-0", 422, format!("{PARTIAL}7: bad checksum").as_bytes());
+    let backup = Backup::NotChecked.after_response(
+        "m-0",
+        422,
+        None,
+        format!("{PARTIAL}7: bad checksum").as_bytes(),
+    );
     for (content, expected) in [
         (MemberData::Nothing, 7),
         (data(1, 5, 5), 7),
@@ -148,9 +152,9 @@ fn intact_part_of_a_damaged_backup_is_restored_unless_a_member_has_more() {
 #[test]
 fn empty_store_is_recognized_although_another_sidecar_fails() {
     let refusal = Listing::default().newest().unwrap_err().to_string();
-    let empty = Backup::NotChecked.answered("m-0", 422, refusal.as_bytes());
+    let empty = Backup::NotChecked.after_response("m-0", 422, None, refusal.as_bytes());
     assert!(matches!(
-        empty.or(Backup::NotChecked.answered("m-1", 500, b"read-only")),
+        empty.or(Backup::NotChecked.after_response("m-1", 500, None, b"read-only")),
         Backup::Empty(_)
     ));
 }
@@ -159,7 +163,8 @@ fn empty_store_is_recognized_although_another_sidecar_fails() {
 fn a_backup_of_another_version_is_reported() {
     let is_reported = |version| {
         let body = serde_json::json!({ "revision": 9, "writtenAt": "2026-01-01T00:00:00Z", "etcdVersion": version });
-        let backup = Backup::NotChecked.answered("m-0", 200, body.to_string().as_bytes());
+        let backup =
+            Backup::NotChecked.after_response("m-0", 200, None, body.to_string().as_bytes());
         let mut model = ModelState::of(&[MemberData::Nothing, MemberData::Nothing], backup);
         model.result.backup_revision = None;
         model.run(&wanted(false, false), 0);

@@ -32,7 +32,7 @@ fn holding(members: &Volumes, joined: &Joined, stores: [Option<i64>; 2]) -> Mode
         let resources = MemberResources {
             instruction: Some(hold),
             report: Some(report),
-            ..MemberResources::of(None, None, None)
+            ..MemberResources::from_objects(None, None, None)
         };
         model.resources.insert(name.clone(), resources);
     }

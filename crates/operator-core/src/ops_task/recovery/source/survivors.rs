@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use druid_sidecar_core::recovery::{Lineage, MemberData, Memory, Order};
+use druid_sidecar_core::recovery::{Lineage, MemberData, Order, OrderRecord};
 use druid_upgrade::etcd::member::MemberName;
 
 use crate::ops_task::recovery::{MemberResources, RecoveryBlocker, RecoveryCluster};
@@ -70,9 +70,11 @@ impl<'a> Survivor<'a> {
 }
 
 impl EarlierRestore {
-    fn from_record(record: &Memory) -> Self {
+    fn from_record(record: &OrderRecord) -> Self {
         match record.order {
-            Order::Restore | Order::Fork | Order::Rewind if record.begun => Self::Interrupted,
+            Order::Restore | Order::Fork | Order::Rewind if record.is_incomplete => {
+                Self::Interrupted
+            }
             Order::Restore | Order::Fork | Order::Rewind => Self::Completed,
             Order::Hold | Order::Alone | Order::Join => Self::None,
         }

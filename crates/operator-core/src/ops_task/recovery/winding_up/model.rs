@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use druid_sidecar_core::recovery::{InstructionAction, MemberData, Memory, Report};
+use druid_sidecar_core::recovery::{InstructionAction, MemberData, OrderRecord, OrderReport};
 use druid_upgrade::etcd::cluster::{Answered, ClusterState, Listed};
 use druid_upgrade::etcd::member::{MemberId, MemberName};
 use jiff::Timestamp;
@@ -30,10 +30,10 @@ enum Running {
 #[derive(Clone, Debug, Default)]
 struct Member {
     instruction: Option<Instruction>,
-    report: Option<Report>,
+    report: Option<OrderReport>,
     /// A report that has not reached the Lease yet.
-    unheard: Option<Report>,
-    memory: Option<Memory>,
+    unheard: Option<OrderReport>,
+    memory: Option<OrderRecord>,
     pod: u8,
     runs: Option<Running>,
     /// The sidecar is executing a seed order.
@@ -82,7 +82,7 @@ impl Member {
         let instruction = self
             .instruction
             .as_ref()
-            .map(|it| it.report(report.course.clone()));
+            .map(|it| it.report(report.progress.clone()));
         if instruction.as_ref() == Some(&report) {
             self.report = instruction;
         }
@@ -243,7 +243,7 @@ impl ModelState {
             }
             return;
         }
-        let as_remembered = |memory: Option<&Memory>| match memory.map(|it| it.order) {
+        let as_remembered = |memory: Option<&OrderRecord>| match memory.map(|it| it.order) {
             Some(Order::Alone | Order::Restore | Order::Fork | Order::Rewind) => Running::Founded,
             Some(Order::Join) => Running::Joined,
             Some(Order::Hold) | None => Running::Old,
@@ -254,7 +254,7 @@ impl ModelState {
             .map(|it| it.follow(member.memory.as_ref()));
         let course = match follow {
             None => {
-                let begun = member.memory.as_ref().is_some_and(|it| it.begun);
+                let begun = member.memory.as_ref().is_some_and(|it| it.is_incomplete);
                 assert!(!begun, "nobody says whether to end what was begun");
                 member.runs = Some(as_remembered(member.memory.as_ref()));
                 return;
@@ -272,26 +272,26 @@ impl ModelState {
                 member.runs = Some(as_remembered(member.memory.as_ref()));
                 OrderProgress::Done
             }
-            Some(InstructionAction::Execute(Order::Join) | InstructionAction::End(Order::Join))
-                if !serves =>
-            {
-                return;
-            }
-            Some(InstructionAction::Execute(Order::Join) | InstructionAction::End(Order::Join)) => {
+            Some(
+                InstructionAction::Execute(Order::Join) | InstructionAction::Resume(Order::Join),
+            ) => {
+                if !serves {
+                    return;
+                }
                 let instruction = instruction.clone().unwrap();
                 member.memory = Some(instruction.begin(Order::Join).done());
                 member.runs = Some(Running::Joined);
                 OrderProgress::Done
             }
-            Some(InstructionAction::Execute(order) | InstructionAction::End(order))
+            Some(InstructionAction::Execute(order) | InstructionAction::Resume(order))
                 if !member.midway =>
             {
                 member.memory = Some(instruction.unwrap().begin(order));
                 member.midway = true;
                 return;
             }
-            Some(InstructionAction::Execute(_) | InstructionAction::End(_)) => {
-                member.memory = member.memory.take().map(Memory::done);
+            Some(InstructionAction::Execute(_) | InstructionAction::Resume(_)) => {
+                member.memory = member.memory.take().map(OrderRecord::done);
                 member.midway = false;
                 member.runs = Some(Running::Founded);
                 OrderProgress::Done

@@ -132,7 +132,7 @@ impl Members {
         let mut seen = self.answers(&[(name.clone(), None)]).etcd;
         let answer = seen.members.remove(&name).unwrap();
         if call == Call::Status {
-            return Ok(Reply::Status(answer));
+            return Ok(Reply::Status(answer.into()));
         }
         let (Some(status), Answered::Known(listed)) = (answer.status(), seen.membership) else {
             return Err(Kind::NoLeader);

@@ -2,6 +2,7 @@
 
 use druid_upgrade::etcd::cluster::Answered;
 use druid_upgrade::member_files::Repair;
+use druid_upgrade_engine::repair::RepairError;
 
 use super::Members;
 
@@ -23,12 +24,12 @@ impl Members {
         Answered::Known(())
     }
 
-    pub(in super::super::super) fn repair(&self, what: &Repair) -> Result<(), String> {
+    pub(in super::super::super) fn repair(&self, what: &Repair) -> Result<(), RepairError> {
         let mut cluster = self.cluster();
         if *what == Repair::RaftSnapshot {
             cluster.wal.snapshot_tries += 1;
             if cluster.wal.is_failing {
-                return Err("no raft snapshot was saved".to_owned());
+                return Err(RepairError::SnapshotTimedOut);
             }
             cluster.v2_data = false;
         }

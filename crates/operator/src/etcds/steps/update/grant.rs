@@ -24,7 +24,9 @@ pub(super) async fn request_update(
         .verdicts
         .request(Activity::Update, is_urgent, &view.state.grants, tasks);
     if let Err(blocker) = &verdict {
-        result.waiting_for = Some(WaitingFor::Others(format!("{UPDATE_WAITS} for {blocker}")));
+        result.waiting_for = Some(WaitingFor::UpdateBlocker(format!(
+            "{UPDATE_WAITS} for {blocker}"
+        )));
     }
     Ok(verdict.ok())
 }
