@@ -20,6 +20,7 @@ pub mod load_balancer;
 pub mod named_cluster;
 pub mod operator;
 pub mod ptrace;
+pub mod released;
 pub mod sidecar;
 mod skip;
 pub mod snapshotter;

@@ -10,5 +10,5 @@ pub mod relay;
 pub mod target;
 
 pub use xtask::{
-    CROWDED, cache, debian, etcd, hex, image, light_load_if_crowded, packages, root, tools,
+    CROWDED, cache, command, debian, etcd, hex, image, light_load_if_crowded, packages, root, tools,
 };

@@ -74,6 +74,11 @@ impl Cache {
         self.directory.join(format!("{name}-{key}"))
     }
 
+    /// Returns the directory for the binary of a released commit. It is never evicted.
+    pub fn released(&self, commit: &str) -> PathBuf {
+        self.directory.join("released").join(commit)
+    }
+
     /// Returns the directory of a cache entry, after calling `make` for the missing items. `make` runs under a lock, so
     /// concurrent callers create each item once.
     pub fn filled<T, E: From<CacheError>>(

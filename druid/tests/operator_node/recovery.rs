@@ -3,6 +3,7 @@
 mod damaged;
 mod five;
 mod joined;
+mod released;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

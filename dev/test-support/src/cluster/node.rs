@@ -1,7 +1,7 @@
 //! Helpers for a cluster that runs pods.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, OnceLock};
 
@@ -37,11 +37,17 @@ impl Cluster {
 
     /// Loads the image [`Self::image`] of `label`, with the etcd binary of `release` in it.
     pub fn load_mislabelled_image(&self, label: &str, release: &str) {
-        let archive = self.layout().directory().join("mislabelled.tar");
+        self.load_image_with(crate::druid_binary(), label, release);
+    }
+
+    /// Loads the image [`Self::image`] of `label`, with the binary `druid` and the etcd of `release`. Returns its name.
+    pub fn load_image_with(&self, druid: &Path, label: &str, release: &str) -> String {
+        let archive = self.layout().directory().join(format!("{label}.tar"));
         let etcd = [(label, image::vendored_etcd(release).unwrap())];
-        image::druid_with(crate::druid_binary(), &etcd, &archive).unwrap();
+        image::druid_with(druid, &etcd, &archive).unwrap();
         self.the_node().load(&archive).unwrap();
         std::fs::remove_file(archive).unwrap();
+        Self::image(label)
     }
 
     /// Starts a node without druid's images.
