@@ -73,7 +73,7 @@ struct RecoveryAttempt<'a> {
     hashes: Option<Hashes>,
 }
 
-/// When this process first observed a phase.
+/// When this process first observed a phase, or restarted its timeouts.
 #[derive(Clone, Copy)]
 struct PhaseStart {
     phase: Phase,
@@ -116,7 +116,13 @@ impl Operation for RecoveryAttempt<'_> {
             let output = TaskOutput::Done(recovery_summary(&result), Box::new(result));
             return Ok(Outcome::Finished(output));
         }
-        Box::pin(self.act(next, &cluster)).await
+
+        let restarts_timeouts = next.restarts_timeouts(cluster.phase());
+        let outcome = Box::pin(self.act(next, &cluster)).await?;
+        if restarts_timeouts && let Some(phase) = &mut self.phase {
+            phase.since = now();
+        }
+        Ok(outcome)
     }
 
     fn on_failure(&mut self, failure: &TaskFailure) -> Duration {
@@ -201,7 +207,7 @@ impl RecoveryAttempt<'_> {
         Ok(())
     }
 
-    /// Returns the time at which this process first observed `phase`.
+    /// Returns the time from which the timeouts of `phase` count.
     fn since(&mut self, phase: Phase) -> Timestamp {
         if let Some(start) = self.phase
             && start.phase == phase

@@ -113,8 +113,7 @@ impl Recovery {
 ///
 /// If the operator observed no pod or a terminating pod, the hold names no pod to delete. A new pod can read the Lease
 /// between that observation and the write of the hold. It then runs etcd and never reports. Such a member gets a second
-/// hold, which names its pod, so there is never a third. The stop timeout has expired by then, so the task fails unless
-/// that pod is gone at the first observation after its deletion.
+/// hold, which names its pod, so there is never a third. That hold [restarts the timeouts](RecoveryStep::restarts_timeouts).
 fn may_have_missed_hold(member: &MemberResources, hold: &Instruction) -> bool {
     hold.pod.is_none() && member.may_run_etcd() && !member.has_reported_data(&hold.task)
 }

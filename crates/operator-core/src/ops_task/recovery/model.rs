@@ -766,6 +766,16 @@ fn pod_that_raced_the_hold_instruction_is_replaced_once() {
         let next = model.next(&wanted(false, false), true);
         let early = Deletion::Pod(name, "early".to_owned());
         assert_eq!(next, Ok(RecoveryStep::Delete(vec![early])));
+
+        // The pod gets the whole stop timeout, but no more.
+        assert!(again.restarts_timeouts(Phase::Holding));
+        model.resources_of(1).pod.as_mut().unwrap().deleting = true;
+        model.seconds = 59;
+        let waiting = model.next(&wanted(false, false), true).unwrap();
+        assert!(!waiting.restarts_timeouts(Phase::Holding), "{waiting}");
+        model.seconds = 60;
+        let late = model.next(&wanted(false, false), true);
+        assert_eq!(late, Err(RecoveryBlocker::NotStopped("m-1".to_owned())));
     }
 }
 

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use druid_api::TaskResult;
-use druid_sidecar_core::recovery::Instruction;
+use druid_sidecar_core::recovery::{Instruction, Order};
 use druid_upgrade::etcd::member::MemberName;
+
+use super::observation::Phase;
 
 /// The instructions to write to the member Leases. `None` removes a member's instruction.
 pub(super) type Instructions = BTreeMap<MemberName, Option<Instruction>>;
@@ -39,6 +41,18 @@ pub enum Deletion {
 }
 
 impl RecoveryStep {
+    /// Returns whether the timeouts of the phase restart with this step. A member that gets a second hold stops only then, so
+    /// it needs the whole time to stop and to report.
+    pub fn restarts_timeouts(&self, phase: Phase) -> bool {
+        let Self::Instruct(instructions) = self else {
+            return false;
+        };
+        let stops_pod = |instruction: &Instruction| {
+            instruction.order == Order::Hold && instruction.pod.is_some()
+        };
+        phase == Phase::Holding && instructions.values().flatten().any(stops_pod)
+    }
+
     pub(super) fn instruct(member: MemberName, instruction: Instruction) -> Self {
         Self::Instruct(Instructions::from([(member, Some(instruction))]))
     }
