@@ -68,6 +68,41 @@ fn sources(path: &Path, all: &mut Vec<PathBuf>) {
     }
 }
 
+/// The compiler limits a function to its arguments. This test keeps clients and the state writer out of the arguments.
+#[test]
+fn the_phases_of_a_reconcile_get_no_access_that_they_must_not_have() {
+    let without_io = [
+        "async fn",
+        "Apis",
+        "Context",
+        "Client",
+        "StateWriter",
+        "StateStore",
+    ];
+    let without_records = ["StateWriter", "StateStore", "write_status"];
+
+    for (phase, forbidden) in [
+        ("plan", &without_io[..]),
+        ("report", &without_io),
+        ("observe", &without_records),
+        ("act", &without_records),
+    ] {
+        let mut files = Vec::new();
+        sources(
+            &root().join("crates/operator/src/etcds").join(phase),
+            &mut files,
+        );
+        assert!(!files.is_empty(), "{phase}");
+
+        for file in files {
+            let text = fs::read_to_string(&file).unwrap();
+            for name in forbidden {
+                assert!(!text.contains(name), "{}: {name}", file.display());
+            }
+        }
+    }
+}
+
 /// Returns the paths that a file imports through `crate` or `super`.
 fn imports<'a>(module: &[&'a str], text: &'a str) -> Vec<Vec<&'a str>> {
     let statements = text

@@ -2,15 +2,7 @@
 //!
 //! A reconcile can stop after any write. The next reconcile continues from what it observes.
 //!
-//! Each step passes through the same phases, and the arguments of a phase limit what it can do:
-//!
-//! | Module | Gets | Returns |
-//! |---|---|---|
-//! | `observe` | Clients | Observations, which other code cannot change |
-//! | `plan` | A read-only view, without a client | Decisions |
-//! | `writer` | The changes to record | Proof of a stored grant, which a restart or a removal requires |
-//! | `act` | A read-only view and clients, but not the state writer | Results |
-//! | `report` | A read-only view and all results, without a client | The status, and the time of the next reconcile |
+//! ARCHITECTURE.md describes the phases that each step connects.
 
 use std::time::Duration;
 
