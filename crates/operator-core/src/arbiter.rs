@@ -17,7 +17,8 @@
 //! controller's one execution slot per Etcd.
 //!
 //! *A task that has just started.* A task stores its grant before its status shows that it runs. In between, the stored grant
-//! makes the task count as running.
+//! makes the task's claim count as running. The grant alone blocks nothing: the task must be among the observed claims, and
+//! the grant must not have expired.
 //!
 //! *An interruption.* The holder may be in the middle of a step, so an interruption does not take its grant away. The holder
 //! stops and releases the grant itself, and only then does the waiting activity get it. [`grants`] describes the expiry for a
@@ -27,6 +28,9 @@
 //!
 //! A grant excludes neither failures nor a call that etcd is still executing, such as the defragmentation of a canceled
 //! task. Every activity therefore also checks the health of the members.
+//!
+//! A pod that is down can be replaced without a grant. The expiry of a grant does not stop a suspended process, which can
+//! send the call that it had decided on when it resumes.
 //!
 //! If the state ConfigMap is unusable, a task runs without a stored grant. The Etcd controller cannot store one either.
 
@@ -147,7 +151,8 @@ impl Arbiter {
     }
 
     /// An expired grant still counts as running, because the operator may only have been down. A failing reconcile may never
-    /// release it, though. A repair therefore ignores it at once, and any other request once that request is late.
+    /// release it, though. A repair therefore ignores it at once, and any other request once that request is late. A
+    /// controller's request ages only if it is stored as waiting.
     fn expired_grant_respected_by(&self, request: &Claim) -> Option<&Claim> {
         if request.activity.is_repair() || request.is_late(self.now) {
             return None;

@@ -8,13 +8,13 @@ mod approval;
 pub mod bootstrap;
 pub mod budget;
 mod catalog;
-mod claims;
 mod conflicts;
 mod connection;
 pub mod current_revision;
 pub mod data_policy;
 mod effective_spec;
 pub mod evictions;
+mod failing_sidecars;
 mod hibernation;
 pub mod image_check;
 pub mod in_place;
@@ -24,6 +24,7 @@ mod pinned_images;
 mod predecessor;
 mod processes;
 pub mod pruning;
+mod pvcs;
 mod readiness_update;
 mod releases;
 mod revisions;
@@ -39,18 +40,17 @@ mod target;
 mod template_hash;
 mod upgrade_slots;
 pub mod volume_check;
-mod voters;
 
 pub use super::images::{BASE, NEXT};
 pub use super::pods::{has_address, ready};
 pub use approval::{Approval, TargetInputs, VersionTarget, has_approval_expired};
 pub use catalog::{Catalog, NoImage};
-pub use claims::{Growth, LeftoverClaim, claim_warning, growth, is_bound, unscheduled_claims};
 pub use conflicts::Conflicts;
 pub use connection::{ClientTls, Connection, SidecarConnection, connection, sidecar_connection};
 pub use effective_spec::{
     EffectiveSpec, effective_spec, is_reconcile_requested, record_applied_spec,
 };
+pub use failing_sidecars::{MemberEvidence, may_vote, protect_voters};
 pub use hibernation::registered_members;
 pub use pace::{Pace, StatusWrite};
 pub use pinned_images::PinnedImages;
@@ -58,6 +58,7 @@ pub use predecessor::Predecessor;
 pub use processes::{
     Process, endpoint, etcd_restarts, incarnation, manually_changed_template, process, stranded,
 };
+pub use pvcs::{Growth, LeftoverClaim, claim_warning, growth, is_bound, unscheduled_claims};
 pub use readiness_update::{MemberObjects, ReadinessStep, readiness_step};
 pub use releases::tagged_version;
 pub use releases::{Releases, UnknownRelease, template_image};
@@ -71,4 +72,3 @@ pub use snapshot::{
 };
 pub use template_hash::{pod_spec_hash, template_hash};
 pub use upgrade_slots::{UpgradeProgress, UpgradeSlots, is_progressing};
-pub use voters::{MemberEvidence, may_vote, protect_voters};

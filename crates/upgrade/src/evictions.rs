@@ -1,6 +1,10 @@
 //! Kubernetes can recreate any pod at any time, from the one template that all members share. These rules keep that
-//! safe: the template gets only checked images, returns to the old version while an upgrade is stopped, and a member
-//! that an eviction has moved to a broken version is reverted like one that the engine restarted.
+//! safe:
+//!
+//! - The template gets only checked images, except to restart a member that is already unhealthy.
+//! - The template returns to the old version while an upgrade is refused, paused or held. A halt changes nothing, so the
+//!   template keeps the version that it had.
+//! - A member that an eviction has moved to a broken version is reverted like one that the engine restarted.
 
 use super::refusal::Refusal;
 use super::{Act, Halt, MemberPhase, Phase, Replacement, Round, Step, WaitReason};
@@ -63,7 +67,7 @@ impl Round<'_> {
 
     /// The cluster version rises while the last old member is out of the member list, which it leaves when it is replaced
     /// or loses its volume. If that member cannot join on its version, it gets the version of the others, whatever the
-    /// target, a hold or a halt. It has no data that a preflight or a snapshot could protect.
+    /// target, a hold or a halt. It is assumed to have no data that a preflight or a snapshot could protect.
     pub(super) fn follow_cluster_version(&mut self) -> Option<Step> {
         let etcd = &self.observed.etcd;
         let new = etcd.members.get(etcd.leader()?)?.status()?.version;

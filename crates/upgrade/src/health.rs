@@ -8,7 +8,8 @@ use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::Version;
 
 impl MemberProblem {
-    /// Whether the process crash-loops or has not started, so that the member certainly does not vote.
+    /// Whether the process crash-loops or has not started. The platform reports that only if the quorum does not depend on
+    /// the member: either the member does not vote, or all members do.
     pub(crate) fn is_down(&self) -> bool {
         matches!(self, Self::Failing { .. } | Self::NotStarted(_))
     }

@@ -8,7 +8,7 @@
 //! target is *outdated*. The *platform* runs the members: Kubernetes, or local processes in a rehearsal.
 //!
 //! The decision never deletes or restores a member's data, and restarts a member that may be part of the quorum only while
-//! all other members are healthy. The module `order` explains why that holds.
+//! all other members are healthy. The module `order` explains why that holds, and the exception for a failing sidecar.
 //!
 //! `tests/exhaustive` searches the state space of the decision. This is a separate crate so that test builds can
 //! optimize it for that search.

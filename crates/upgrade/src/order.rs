@@ -5,12 +5,16 @@
 //! A member that may be part of the quorum restarts only while all other members are healthy. A restart recreates the
 //! process from the template, and keeps the member's data.
 //!
+//! A member that the platform reports as down may restart sooner. Such a member does not vote, or else only its sidecar
+//! fails, which the operator reports only while all members vote.
+//!
 //! The invariant holds because of the order of `Round::RULES`. A restart is recorded as the *current replacement* before it
 //! is requested, and `replacement` blocks the later rules until that member is verified. `preconditions` then requires a
 //! complete member list, healthy members and a leader before a follower or the leader is selected. An unhealthy member
 //! cannot pass those checks, so `can_restart_unhealthy` decides whether its restart is safe.
 //!
-//! Two rules in `evictions` also restart members, but only those that crash-loop or cannot join the cluster.
+//! `restart_down_member` and two rules in `evictions` can restart a member before the current replacement is verified, but
+//! only a member that is down or cannot join the cluster.
 //!
 //! # Order
 //!
@@ -78,7 +82,7 @@ impl Round<'_> {
                     && self.are_others_healthy()
                     && self.is_storage_migrated()
             }
-            // A member that is down certainly does not vote, and a single-member cluster has no quorum to protect.
+            // The quorum does not depend on a member that is down, and a single-member cluster has no quorum to protect.
             Direction::Same => {
                 problem.is_down() || self.is_single_member() || self.are_others_healthy()
             }

@@ -26,7 +26,7 @@ pub struct DesiredState {
 /// The points at which an attempt waits for the user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Policy {
-    /// Restart no further member.
+    /// Start no new replacement. A revert continues, and a member that cannot join still follows the cluster version.
     pub paused: bool,
     /// Pause once this many members run the target version. Same-version updates ignore it.
     pub pause_after: Option<usize>,

@@ -185,6 +185,8 @@ impl Round<'_> {
 
     /// In a same-version update, restarts an outdated member that crash-loops or has not started. The replacement in
     /// progress stays unverified until the final comparison, which covers all members.
+    ///
+    /// A CORRUPT alarm does not prevent this, because the comparison that identifies the corrupt member needs every member.
     fn restart_down_member(&mut self) -> Option<Step> {
         if self.record.direction() != Direction::Same || self.desired.policy.paused {
             return None;

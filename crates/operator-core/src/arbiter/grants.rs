@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::{Activity, Claim, Grant};
 use crate::upgrade_summary::StatusPhase;
 
-/// An entry is renewed after half of this time. The other half outlasts any request that its holder has in flight.
+/// An entry is renewed after half of this time. The other half outlasts any request that its holder has in flight,
+/// unless the process is suspended.
 const TTL: SignedDuration = SignedDuration::from_mins(2);
 
 /// The stored claims. The field names are a stored format.

@@ -42,7 +42,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::{Value, json};
 
-use super::voters::may_vote;
+use super::failing_sidecars::may_vote;
 use crate::arbiter::Claim;
 use crate::render::{Spec, unhealthy_pod_eviction_policy};
 

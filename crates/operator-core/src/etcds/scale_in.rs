@@ -1,14 +1,15 @@
 //! Decides the next step of a scale-in.
 //!
-//! **A scale-in costs neither the quorum nor the only intact copy of the data.**
+//! **A scale-in keeps the quorum, and removes no member while the data of the responding voters differs.**
 //!
 //! # Why the invariant holds
 //!
 //! - Members are removed one at a time, and a voter only if a majority of the other voters is healthy.
 //! - Each member is removed from etcd before its pod is deleted, so a deleted pod never counts toward the quorum. The previous
 //!   spec, and with it every pod, stays in effect until [`decide`] returns [`ScaleInStep::Done`].
-//! - [`RULES`] lists the preconditions of every removal. They require that the remaining members are healthy, and that all
-//!   responding members have the same data.
+//! - [`RULES`] lists the preconditions of every removal. They require that the remaining members are healthy (or a
+//!   majority of them; see [`RequiredHealth`]), and that all responding voters have the same data. Learners, and leaving
+//!   members that do not respond, are not compared.
 //!
 //! A removal deletes no data. The operator deletes the PVC of a removed member only after its pod is gone, and only if the
 //! retention policy requests that.
@@ -21,6 +22,7 @@
 //!
 //! *A removed member restarts before its pod is deleted.* Its sidecar would add it to the cluster again. The operator
 //! therefore marks the member Lease before it executes [`ScaleInStep::Remove`], and a sidecar with that mark does not join.
+//! This step marks only the Etcd's own Leases, not those of a source cluster.
 //!
 //! *Another activity stops a member.* The [arbiter](crate::arbiter) makes the scale-in wait for that activity.
 //!
@@ -245,7 +247,7 @@ fn require_snapshot(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<ScaleInS
     }
 }
 
-/// Requires identical data on all responding members. After a removal, too few copies may remain to determine which is
+/// Requires identical data on all responding voters. After a removal, too few copies may remain to determine which is
 /// correct.
 fn require_matching_hashes(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<ScaleInStep> {
     match &inputs.observed.deep_reads {
@@ -293,7 +295,7 @@ struct RemovalOrder<'a> {
     is_voter: bool,
     /// An unhealthy voter counts toward the size of the quorum, but may not help to reach it.
     is_healthy: bool,
-    /// The last name comes first, as a StatefulSet deletes its last pod first.
+    /// Ties are broken by descending name.
     name: Reverse<&'a MemberName>,
 }
 

@@ -141,7 +141,7 @@ impl StateStore {
         Ok(apis.write_status(&as_stored, status).await?)
     }
 
-    /// Stores a grant. Fails with a conflict if the ConfigMap has changed since the arbiter read it.
+    /// Stores a grant, unless it was stored recently. The write fails with a conflict if the ConfigMap has changed since the arbiter read it.
     pub(super) async fn store_grant(
         &mut self,
         apis: &Apis,

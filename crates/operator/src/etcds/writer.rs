@@ -1,11 +1,11 @@
 //! [`StateWriter`]: how a reconcile records what it has decided.
 //!
 //! A record that an action depends on is stored before that action. A step first stages the change, which affects only
-//! memory. [`StateWriter::write_status`] or [`StateWriter::begin_disruption`] then stores everything that is staged. A
-//! staged change that is lost in a crash is decided again from the next observation.
+//! memory, and [`StateWriter::write_status`] then stores it. [`StateWriter::begin_disruption`] guarantees only that the
+//! grant is stored. A staged change that is lost in a crash is decided again from the next observation.
 //!
-//! Every write is conditional on the resource version that was read. An operator that another one has replaced in the
-//! meantime therefore fails at the write, and does not reach the action.
+//! Every write is conditional on the resource version that was read, so an operator cannot overwrite the records of its
+//! successor. An unchanged record or a recently stored grant causes no write, and therefore detects no successor.
 
 mod status;
 pub(super) mod unreadable;

@@ -1,6 +1,6 @@
 //! The scale-in step. [`druid_operator_core::etcds::scale_in`] decides which member is removed, and when.
 //!
-//! No pod or PVC is deleted while etcd still lists its member. That holds because the StatefulSet keeps the previous
+//! This step deletes no pod or PVC while etcd still lists its member. That holds because the StatefulSet keeps the previous
 //! spec until a decision finds no surplus member in the member list. The order for each member is:
 //!
 //! 1. Its Lease is marked as leaving, so that its sidecar does not rejoin.

@@ -161,6 +161,7 @@ impl UpdateStep<'_> {
     /// A version change acquires an upgrade slot here.
     fn admit_engine(self, view: &EtcdView<'_>, plan: RollPlan, record: &Record) -> EngineStart {
         match plan {
+            // A rollout skips a suspended Etcd, so this is no blocker that it would have to limit.
             RollPlan::Hold if view.spec().suspended && has_update_begun(view) => {
                 let why = format!("{UPDATE_WAITS} while reconciliation is suspended");
                 EngineStart::Wait(WaitingFor::Turn(why))

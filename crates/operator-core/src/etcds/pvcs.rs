@@ -32,8 +32,8 @@ pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
 /// A PVC that an earlier pod of a new member has bound to a node or zone, which another member may occupy now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeftoverClaim {
-    /// The current scale-out has created the PVC, so no member has ever used it. The operator deletes the PVC and the pod,
-    /// so that the pod can be scheduled elsewhere.
+    /// The current scale-out has created the PVC, and the caller has found that its member has never started. The operator
+    /// deletes the PVC and the pod, so that the pod can be scheduled elsewhere.
     Unused,
     /// The PVC is older, and may have data that the retention policy keeps. The operator only reports the PVC.
     Retained,
