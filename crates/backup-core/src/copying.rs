@@ -4,7 +4,8 @@
 //!
 //! A copy never deletes, overwrites or hides a backup that only the destination has had, unless the user accepts that
 //! loss. After a complete copy, both stores restore the same data, unless the destination has a newer timeline, which
-//! causes a warning. The source is only read.
+//! causes a warning. A run with nothing to copy is the exception: it reports no difference, even if the destination has
+//! later backups. The source is only read.
 //!
 //! Merely adding objects can lose data, because a restore takes the highest revision of the newest timeline. A cluster
 //! that uses the destination would then restore the source's data. [`plan`] therefore reports the following findings, and
@@ -28,7 +29,8 @@
 //!
 //! 1. The [manifest](super::copied), so that the next run recognizes every object of this run as a copy.
 //! 2. The timeline records, because they assign the snapshots to timelines.
-//! 3. The snapshots of the current timeline, so that an interrupted copy never restores an abandoned timeline.
+//! 3. The snapshots of the current timeline, so that an interrupted copy does not make an abandoned timeline the current
+//!    one. Until the first of them arrives, an earlier copy stays current, even if the source has abandoned its timeline.
 //! 4. The snapshots of the other timelines.
 //!
 //! A *stream* is a full snapshot and the deltas up to the next full snapshot. The streams of one step may be copied in

@@ -3,8 +3,8 @@
 //! On GCS, etcd-backup-restore uploads parts, composes them into the object and leaves them behind. On Swift, the
 //! object is a manifest and the parts are its content. On both, an interrupted upload leaves orphaned parts.
 //!
-//! A part is deleted only if no snapshot needs it: either its snapshot is complete and has its own copy of the content,
-//! or its snapshot does not exist and no upload can still be in progress.
+//! A part is deleted only if no snapshot needs it: either its snapshot is listed and has its own copy of the content,
+//! or its snapshot does not exist and no upload can still be in progress. The content of a listed snapshot is not verified.
 
 use std::collections::{BTreeMap, BTreeSet};
 

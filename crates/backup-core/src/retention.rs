@@ -10,7 +10,7 @@
 //! 1. Only snapshots that precede the oldest required base can expire: see [`history`]. If the selected timeline has no
 //!    readable full snapshot, no snapshot of any timeline expires.
 //! 2. A snapshot must have expired by the hosts' clocks and also by the store's clock, so one wrong clock deletes
-//!    nothing: see [`dating`].
+//!    nothing: see [`dating`]. That requires a store that reports upload times. Otherwise only the hosts' clocks count.
 //! 3. A higher revision supersedes a lower one only within one history. The policy therefore applies only to the
 //!    selected timeline, and to the ancestors whose every write it contains. Any other timeline is kept complete until
 //!    it expires as a whole: see [`timelines`].
@@ -163,6 +163,10 @@ fn expired_by_both_clocks(
 
 /// Returns the full snapshot that a restore depends on once the `deleted` snapshots are gone: the oldest remaining one
 /// that has all their revisions. The caller must verify that snapshot first, and must delete nothing if there is none.
+///
+/// The successor need not be the newest full snapshot. Verifying the successor is sufficient, because the run deletes no
+/// snapshot of the own history above its revision. If a newer full snapshot is corrupt, a restore can therefore still
+/// use the successor and every delta that followed it before the run.
 pub fn successor<'a>(listing: &'a Listing, deleted: &[Key]) -> Option<&'a Object> {
     let own_history = timelines::own_history(listing);
     let is_in_own_history = |key: &Key| own_history.contains(&listing.timelines().owner(key));

@@ -3,9 +3,10 @@
 //!
 //! # Invariant
 //!
-//! The snapshots of one history never extend or supersede those of another. A restore therefore does not mix two
-//! histories, and garbage collection does not delete the only copy of a write because another history has reached a higher
-//! revision. The invariant holds for three reasons:
+//! Once a difference between two histories is detected, the snapshots of one never extend or supersede those of the other.
+//! A restore then does not mix the histories, and garbage collection does not delete the only copy of a write because another
+//! history has reached a higher revision. Histories are compared at single revisions, so a difference can go undetected, for
+//! example after etcd has compacted those revisions. The invariant holds for three reasons:
 //!
 //! 1. Every snapshot belongs to exactly one timeline, and every timeline starts with a full snapshot, so a snapshot chain
 //!    never spans two timelines.
@@ -42,7 +43,10 @@
 //!
 //! A timeline uses `v2/` only if its revisions are above all others there, as after a revision bump. Revisions in `v2/`
 //! therefore stay unique, and etcd-backup-restore, which ignores `timelines/`, restores the newest timeline of `v2/`.
-//! Snapshots that no record claims belong to [`TimelineId::INITIAL`]. Records are written once and never changed.
+//! Snapshots that no record claims belong to [`TimelineId::INITIAL`].
+//!
+//! A cluster does not update a record. A record is overwritten only by a [copy](super::copying), or when two snapshotters
+//! adopt the initial timeline concurrently.
 
 mod activity;
 mod fingerprint;

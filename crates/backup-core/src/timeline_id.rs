@@ -10,7 +10,8 @@ use thiserror::Error;
 pub const DIRECTORY: &str = "timelines";
 
 /// A sequence number and a random suffix, such as `2-9f3c01ab`. Not every store has conditional writes, so two
-/// writers may choose the same number. IDs are ordered by age without depending on a clock.
+/// writers may choose the same number. A new ID is above all that its writer has listed, so IDs are ordered by age
+/// without depending on a clock. The order of timelines that start concurrently is arbitrary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TimelineId {

@@ -4,11 +4,12 @@
 //! |---|---|
 //! | The *own history*: the selected timeline, and the ancestors whose every write it contains | individually, by the policy |
 //! | A failed restore with a fork revision | after [`FAILED_RESTORE_GRACE`] |
-//! | Any other timeline of another Etcd | never |
-//! | Any other timeline | all at once, after [`ABANDONED_RETENTION`] or more |
+//! | Any other timeline whose record names another Etcd | never |
+//! | Any other timeline | after [`ABANDONED_RETENTION`] or more |
 //!
 //! A timeline outside the own history is called *abandoned*. It may hold the only copy of some writes, such as those
-//! that a point-in-time restore has undone.
+//! that a point-in-time restore has undone. All its snapshots expire at the same time, but a lock, a missing encryption
+//! key or an interrupted run can leave some of them in the store.
 
 use jiff::Timestamp;
 

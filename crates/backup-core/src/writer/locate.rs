@@ -2,8 +2,9 @@
 //!
 //! A cluster continues a timeline if etcd has the same events as the timeline's last snapshot. After those events were
 //! compacted, it needs the recorded cluster ID and [origin](crate::origin) and a raft log that explains its revision, or
-//! must be exactly at the timeline's last revision. Any other cluster starts a new timeline. It is therefore always backed
-//! up, and never extends or supersedes the snapshots of another history.
+//! must be exactly at the timeline's last revision. Any other cluster starts a new timeline, so that it does not extend or
+//! supersede the snapshots of another history. A new timeline needs a record: while the store refuses that record, the
+//! cluster's backups fail.
 //!
 //! The first case that applies decides:
 //!

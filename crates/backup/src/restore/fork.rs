@@ -8,8 +8,9 @@
 //! 3. Upload the restored database as the timeline's first full snapshot.
 //! 4. Move the existing data directory aside, and put the new one in its place.
 //!
-//! No step deletes a snapshot. After a crash at any step, the restore can be repeated; it then bumps further. If the old
-//! cluster continues after step 3 instead, the new timeline counts as a failed restore, and later restores ignore it.
+//! No step deletes an earlier snapshot. Step 3 deletes only its own upload, if that fails verification. After a crash at
+//! any step, the restore can be repeated; it then bumps further. If the old cluster continues after step 3 instead, the
+//! new timeline counts as a failed restore, and later restores ignore it.
 //!
 //! The exception is a store without records, whose credentials may not allow writing one. A restore of its latest state
 //! abandons no write, so it continues without a new timeline, and if the upload is denied too, without a snapshot.

@@ -181,6 +181,8 @@ impl Surveyor {
                 (timeline.id, history, Some(timeline))
             }
             Located::Start(timeline) => {
+                // This record is required, even if the credentials are limited to `v2/`. Without the record, a snapshot in
+                // `v2/` would belong to an older timeline, and could supersede the backups of another history.
                 write_record(&self.location, &timeline).await?;
                 tracing::warn!(
                     timeline = %timeline.id,
@@ -253,7 +255,7 @@ impl Surveyor {
         })
     }
 
-    /// Credentials that are limited to `v2/` must not stop the backups of an existing store.
+    /// Credentials that are limited to `v2/` must not stop the backups of a cluster that continues its timeline.
     async fn try_write_record(&self, timeline: &Timeline) {
         if let Err(error) = write_record(&self.location, timeline).await {
             tracing::warn!(%error, "storing the timeline record failed");

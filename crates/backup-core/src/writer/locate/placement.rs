@@ -2,6 +2,10 @@
 //!
 //! `v2/` is preferred, because etcd-backup-restore ignores `timelines/`. A timeline there owns every snapshot from its first
 //! revision on, so it may take only revisions that no other cluster has used or is about to use.
+//!
+//! Only snapshots show which revisions are taken. A record without snapshots does not count, or a restore that has crashed
+//! would keep the cluster out of `v2/`. That leaves a race: if the old cluster starts a timeline in `v2/` while a restore
+//! uploads its first snapshot, that timeline owns the snapshot. The old cluster's next audit then finds a second writer.
 
 use druid_etcd_format::Revision;
 

@@ -69,6 +69,9 @@ pub(super) fn classify(
         History::Same if timelines.is_disputed(timeline.id) => Relation::Shares,
         History::Same if has_foreign_snapshot(listing, cluster, evidence)? => Relation::Shares,
         History::Same => Relation::Continues(history),
+        // The snapshotter leaves a disputed timeline in this case too. An unknown history requires a full snapshot first,
+        // and the audit before that snapshot returns `Verdict::Disputed`: see `Audit::check`. A single full snapshot that
+        // is taken without the snapshotter has no audit, and is stored on the disputed timeline.
         History::Unknown if is_recognized => Relation::Continues(history),
         History::Unknown => Relation::Unknown,
         History::Other => Relation::Differs,
