@@ -136,15 +136,24 @@ fn last_written_at(listing: &Listing, timeline: &Timeline) -> Option<Timestamp> 
     Some(extent.written.max(time_in_name).max(uploaded))
 }
 
-/// Returns when the next timeline with snapshots started. If its record is unreadable, the result is `now`, so that the
-/// abandoned timeline is kept.
+/// Returns when the cluster of `abandoned` moved to a newer timeline. An unreadable record counts as written `now`, so
+/// that the abandoned timeline is kept.
+///
+/// The next timeline with snapshots is not always the replacement. It can be a failed restore or belong to a second writer,
+/// so the search continues past a timeline that `abandoned` has outlived, or that another Etcd has started.
 fn replaced_at(timelines: &Timelines, abandoned: &Timeline, now: Timestamp) -> Option<Timestamp> {
-    let replacement = timelines
-        .populated()
-        .find(|timeline| timeline.id > abandoned.id)?;
-    let started = replacement.created().max(timelines.started(replacement));
+    let mut latest_start = None;
+    for newer in timelines.populated().filter(|it| it.id > abandoned.id) {
+        let started = newer.created().max(timelines.started(newer));
+        latest_start = latest_start.max(Some(started.unwrap_or(now)));
 
-    Some(started.unwrap_or(now))
+        let is_replacement = !abandoned.has_other_writer(newer.writer())
+            && !timelines.was_written_after(abandoned, newer);
+        if is_replacement {
+            break;
+        }
+    }
+    latest_start
 }
 
 /// Returns the timelines whose records are no longer needed, because they precede the selected timeline and every

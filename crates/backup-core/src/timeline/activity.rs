@@ -77,7 +77,7 @@ impl Timelines {
     }
 
     /// Returns whether `older` received a snapshot after `newer` had started, which shows that its cluster kept running.
-    pub(super) fn was_written_after(&self, older: &Timeline, newer: &Timeline) -> bool {
+    pub(crate) fn was_written_after(&self, older: &Timeline, newer: &Timeline) -> bool {
         let Some(older_extent) = &older.extent else {
             return false;
         };

@@ -541,3 +541,23 @@ fn snapshotter_follows_another_process_of_its_cluster_back_to_v2() {
     assert_eq!(world.standing(0), resumed);
     assert_eq!(world.restored(resumed.timeline), world.clusters[0].writes);
 }
+
+#[test]
+fn failed_restore_does_not_start_the_retention_period() {
+    let mut world = backed_up();
+    let continued = world.clusters[0].clone();
+    world.restore(0, FIRST, 2);
+    world.clusters[0] = continued;
+    world.write(0, 5);
+    world.back_up(0);
+    let before_restore = world.stored();
+
+    world.now += ABANDONED_RETENTION * 2;
+    world.restore(0, FIRST, 10);
+    world.collect(0);
+    assert_eq!(world.stored(), before_restore);
+
+    world.now += ABANDONED_RETENTION * 2;
+    world.collect(0);
+    assert_eq!(world.listing().on(FIRST).snapshots(), []);
+}
