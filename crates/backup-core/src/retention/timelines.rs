@@ -4,7 +4,7 @@
 //! |---|---|
 //! | The *own history*: the selected timeline, and the ancestors whose every write it contains | individually, by the policy |
 //! | A failed restore with a fork revision | after [`FAILED_RESTORE_GRACE`] |
-//! | Any other timeline whose record names another Etcd | never |
+//! | Any other timeline whose record names another Etcd, or is unreadable or lost | never |
 //! | Any other timeline | after [`ABANDONED_RETENTION`] or more |
 //!
 //! A timeline outside the own history is called *abandoned*. It may hold the only copy of some writes, such as those
@@ -46,7 +46,7 @@ pub(super) fn own_history(listing: &Listing) -> Vec<TimelineId> {
     for parent in listing.timelines().lineage(selected.id).skip(1) {
         // Another cluster may need the parent for its own restore.
         let is_used_elsewhere =
-            parent.has_other_writer(selected.writer()) || active.contains(&parent);
+            may_belong_to_other_etcd(parent, selected) || active.contains(&parent);
         if is_used_elsewhere || !continues_without_loss(child, parent) {
             break;
         }
@@ -55,6 +55,14 @@ pub(super) fn own_history(listing: &Listing) -> Vec<TimelineId> {
         child = parent;
     }
     history
+}
+
+/// A record that is unreadable or lost may have named any writer. Only the initial timeline is created without a record.
+fn may_belong_to_other_etcd(timeline: &Timeline, selected: &Timeline) -> bool {
+    let had_record = timeline.is_recorded || timeline.id != TimelineId::INITIAL;
+    let is_writer_unknown = had_record && timeline.record.is_none();
+
+    is_writer_unknown || timeline.has_other_writer(selected.writer())
 }
 
 /// Returns whether `child` has every write of `parent`, and druid itself has moved the cluster from one to the other. A
@@ -115,7 +123,7 @@ fn is_past_retention(
     policy: &Policy,
     now: Timestamp,
 ) -> bool {
-    if abandoned.has_other_writer(listing.timeline().writer()) {
+    if may_belong_to_other_etcd(abandoned, listing.timeline()) {
         return false;
     }
 

@@ -561,3 +561,19 @@ fn failed_restore_does_not_start_the_retention_period() {
     world.collect(0);
     assert_eq!(world.listing().on(FIRST).snapshots(), []);
 }
+
+#[test]
+fn timeline_with_an_unreadable_record_is_kept() {
+    for undone in [10, 0] {
+        let mut world = backed_up();
+        let snapshots = world.listing().snapshots().to_vec();
+        let other = world.add(world.restored(FIRST));
+        world.restore(other, FIRST, undone);
+        world.records[0].record = None;
+
+        world.now += ABANDONED_RETENTION * 2;
+        world.collect(other);
+
+        assert_eq!(world.listing().on(FIRST).snapshots(), snapshots);
+    }
+}
