@@ -18,6 +18,7 @@
 //! | Snapshots that a restore would mix with the copies: [`conflicts`] | refuse | verify the source, then **delete** them |
 //! | Snapshots that a copied record would move to another timeline: [`stale`] | refuse | refuse |
 //! | An intact snapshot with a source's name but another size, unless it is an earlier copy | refuse | **overwrite** it |
+//! | A copy that is larger than its encrypted original, if no key can verify the original | keep it, and fail | keep it, and fail |
 //! | Any other difference in size, including a size that only one store lists | **overwrite** it | **overwrite** it |
 //!
 //! If there is nothing to copy, the caller neither refuses nor deletes anything. A copy is not a mirror: the snapshots

@@ -6,7 +6,7 @@
 //! Stores have no locks, so the checks apply to the destination as it was listed. They do not detect a cluster that
 //! starts to use the destination during the copy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use druid_backup_core::copied::{Manifest, ManifestNumber};
@@ -113,6 +113,10 @@ impl Transfer {
         {
             self.report_remaining_as_failed(&plan, &error, &mut summary);
             return Ok(summary);
+        }
+
+        if self.from.store.keys().is_none() {
+            keep_larger_encrypted_copies(&mut plan, &destination, &mut summary);
         }
 
         let current = source.timeline().id;
@@ -345,6 +349,35 @@ fn skip_superseded_plaintext(plan: &mut CopyPlan, source: &Listing, summary: &mu
         summary.warn(
             "older snapshots that are not encrypted are copied only without --encryption-key",
         );
+    }
+}
+
+/// Without keys, a truncated encrypted snapshot passes the check in transit, and would overwrite its intact copy. A snapshot
+/// that is smaller than its copy is therefore reported as failed. That requires both stores to list a size.
+fn keep_larger_encrypted_copies(
+    plan: &mut CopyPlan,
+    destination: &Listing,
+    summary: &mut CopySummary,
+) {
+    const CAUSE: &str = "the encrypted snapshot is smaller than its copy at the destination, and may be truncated; set \
+                         --encryption-key to verify the snapshot";
+
+    let encrypted_sizes: BTreeMap<&Key, u64> = destination
+        .all_snapshots()
+        .filter(|snapshot| snapshot.key.name.is_encrypted())
+        .filter_map(|snapshot| Some((&snapshot.key, snapshot.bytes?)))
+        .collect();
+    let would_shorten = |copy: &mut SnapshotCopy| {
+        let sizes = copy.from.bytes.zip(encrypted_sizes.get(&copy.to));
+        sizes.is_some_and(|(original, &existing)| original < existing)
+    };
+
+    for stream in plan.streams.iter_mut().chain(&mut plan.other_streams) {
+        for skipped in stream.extract_if(.., would_shorten) {
+            summary
+                .failed
+                .push(FailedCopy::new(&skipped.from.key, CAUSE));
+        }
     }
 }
 

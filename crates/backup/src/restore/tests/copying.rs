@@ -1,10 +1,13 @@
-//! Copying one object between stores with verification in transit.
+//! Copying between stores, and the verification of the source.
 
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use druid_backup_core::copying::Limits;
+
 use super::{Fixture, History, gz};
+use crate::commands::copy::{self, CopyError, CopySummary};
 use crate::meter::{Channel, Meter};
 use crate::restore::copy_object::{CopyObjectError, copy_object};
 use crate::restore::read::ReadError;
@@ -80,4 +83,34 @@ fn destination_failure_is_not_reported_as_corruption() {
     assert!(matches!(error, CopyObjectError::Write(_)), "{error}");
     assert!(error.to_string().contains(NAME), "{error}");
     assert!(fs::read_dir(to.path("")).unwrap().next().is_none());
+}
+
+fn copy_store(from: &Fixture, to: &Fixture, accept_loss: bool) -> Result<CopySummary, CopyError> {
+    from.runtime.block_on(copy::between(
+        (from.location(), &from.listing()),
+        to.location(),
+        Limits::default(),
+        1,
+        accept_loss,
+        Channel::Hidden,
+    ))
+}
+
+#[test]
+fn copy_without_the_key_never_shortens_an_encrypted_snapshot() {
+    const ENCRYPTED: &str = "Full-00000000-00000007-1798872329.age";
+    let crate_root = env!("CARGO_MANIFEST_DIR");
+    let released = format!("{crate_root}/../../druid/tests/data/released/3b4c33c");
+    let intact = fs::read(format!("{released}/encrypted/v2/{ENCRYPTED}")).unwrap();
+    let truncated = &intact[..intact.len() - 1];
+    let (from, to) = (Fixture::new(), Fixture::new());
+    from.put(ENCRYPTED, &intact);
+    copy_store(&from, &to, false).unwrap();
+
+    to.put(ENCRYPTED, truncated);
+    assert_eq!(copy_store(&from, &to, false).unwrap().copied.len(), 1);
+
+    from.put(ENCRYPTED, truncated);
+    assert_eq!(copy_store(&from, &to, false).unwrap().failed.len(), 1);
+    assert_eq!(fs::read(to.path(ENCRYPTED)).unwrap(), intact);
 }
