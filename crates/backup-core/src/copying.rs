@@ -123,6 +123,13 @@ impl CopyPlan {
         self.streams.iter().chain(&self.other_streams).flatten()
     }
 
+    /// Returns whether the listings show backups or timelines of another cluster or history at the destination.
+    pub fn is_destination_in_use(&self) -> bool {
+        !self.own_snapshots.is_empty()
+            || !self.own_timelines.is_empty()
+            || !self.conflicting.is_empty()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.records.is_empty() && self.repairs.is_empty() && self.copies().next().is_none()
     }

@@ -81,7 +81,14 @@ impl Secondary {
         let copied = self.copy_missing().await;
         // After an error, the store may hold another cluster's backups, which garbage collection must not delete. Stale
         // snapshots are earlier copies, and collecting them unblocks the copy.
-        let collected = match copied {
+        let collected = match &copied {
+            Ok(summary) if summary.was_destination_in_use => {
+                tracing::warn!(
+                    store = self.to.address,
+                    "skipped garbage collection: the secondary store has backups that the primary store never had"
+                );
+                Ok(())
+            }
             Ok(_) | Err(copy::CopyError::Stale(_)) => self.collect().await,
             Err(_) => Ok(()),
         };
@@ -411,6 +418,31 @@ mod tests {
             secondary.copy(ready).await,
             CopyReport::Refused(_)
         ));
+        assert_eq!(fs::read_dir(snapshots).unwrap().count(), 2);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn backups_of_another_cluster_are_not_collected_when_nothing_is_copied() {
+        const FULL: &[u8] = include_bytes!(
+            "../../../druid/tests/data/store/v2/Full-00000000-00000101-1795355041.gz"
+        );
+        let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let snapshots = to.path().join("v2");
+        fs::create_dir(&snapshots).unwrap();
+        for created in [1_700_000_000, 1_700_000_100] {
+            let name = format!("Full-00000000-00000101-{created}.gz");
+            fs::write(snapshots.join(name), FULL).unwrap();
+        }
+        let mut secondary = Secondary {
+            from: at(from.path()),
+            to: at(to.path()),
+            period: Duration::ZERO,
+            unreadable: Vec::new(),
+            collector: Some(keeping_one_snapshot()),
+        };
+
+        secondary.copy(ready).await;
+
         assert_eq!(fs::read_dir(snapshots).unwrap().count(), 2);
     }
 }

@@ -17,6 +17,9 @@ pub struct CopySummary {
     pub(super) present: usize,
     pub(super) left_out: usize,
     pub failed: Vec<FailedCopy>,
+    /// Whether the destination had backups of its own. A run with nothing to copy succeeds even then.
+    #[serde(skip)]
+    pub was_destination_in_use: bool,
     #[serde(
         rename = "warning",
         serialize_with = "joined",

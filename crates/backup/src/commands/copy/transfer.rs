@@ -91,6 +91,7 @@ impl Transfer {
         let mut summary = CopySummary {
             present: plan.present,
             left_out: plan.left_out,
+            was_destination_in_use: plan.is_destination_in_use(),
             ..CopySummary::default()
         };
 
