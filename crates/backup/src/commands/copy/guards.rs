@@ -1,8 +1,11 @@
 //! The checks that a copy must pass before it changes the destination. They only read from the stores.
 
-use druid_backup_core::copying::{CopyPlan, DestinationInUse};
+use std::collections::BTreeSet;
+
+use druid_backup_core::copying::{CopyPlan, DestinationInUse, Stores};
 use druid_backup_core::listing::{Listing, Refusal};
 use druid_backup_core::names::Key;
+use druid_backup_core::timeline::TimelineId;
 use druid_store::location::Location;
 use thiserror::Error;
 
@@ -49,7 +52,29 @@ pub(super) fn require_unused(plan: &CopyPlan, endangered: &[Key]) -> Result<(), 
     Ok(())
 }
 
-/// Downloads and verifies the newest chain of the source.
+/// Returns the source's timelines that restores depend on once the conflicting snapshots are deleted: the current timeline,
+/// and every other active timeline with a conflict, because each of two writers restores its own timeline.
+pub(super) fn replacing_timelines(plan: &CopyPlan, stores: &Stores<'_>) -> BTreeSet<TimelineId> {
+    if plan.conflicting.is_empty() {
+        return BTreeSet::new();
+    }
+
+    let with_conflicts: BTreeSet<TimelineId> = plan
+        .conflicting
+        .iter()
+        .map(|key| stores.destination.timelines().owner(key))
+        .collect();
+
+    let mut replacing = BTreeSet::from([stores.source.timeline().id]);
+    for active in stores.source.timelines().active() {
+        if with_conflicts.contains(&active.id) {
+            replacing.insert(active.id);
+        }
+    }
+    replacing
+}
+
+/// Downloads and verifies the newest chain of the timeline that is selected in `source`.
 ///
 /// Conflicting snapshots are deleted before the copy, or an interruption would mix two histories. The verification in
 /// transit would therefore find a corrupt source only after the destination has lost its backups.

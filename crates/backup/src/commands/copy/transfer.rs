@@ -1,7 +1,7 @@
 //! Executes the plan of [`druid_backup_core::copying`], which states the invariant and the order of the writes.
 //!
 //! [`Transfer::delete_conflicting`] is the only place where a copy deletes a snapshot. It has something to delete only
-//! if the user has accepted the loss and the source's newest chain is verified: see [`Transfer::authorize`].
+//! if the user has accepted the loss and the source's chains are verified: see [`Transfer::authorize`].
 //!
 //! Stores have no locks, so the checks apply to the destination as it was listed. They do not detect a cluster that
 //! starts to use the destination during the copy.
@@ -104,7 +104,7 @@ impl Transfer {
             return Ok(summary);
         }
 
-        let accepted_losses = self.authorize(&plan, source).await?;
+        let accepted_losses = self.authorize(&plan, &stores).await?;
         add_accepted_losses_to_manifest(&mut plan, accepted_losses);
 
         // The destination is unchanged up to here.
@@ -134,7 +134,7 @@ impl Transfer {
     }
 
     /// Fails unless the plan may be executed. Returns the destination's snapshots whose loss the user has accepted.
-    async fn authorize(&self, plan: &CopyPlan, source: &Listing) -> Result<Vec<Key>, CopyError> {
+    async fn authorize(&self, plan: &CopyPlan, stores: &Stores<'_>) -> Result<Vec<Key>, CopyError> {
         let endangered = guards::endangered_snapshots(plan, &self.to).await?;
         if !self.accept_loss {
             guards::require_unused(plan, &endangered)?;
@@ -145,8 +145,8 @@ impl Transfer {
             return Err(stale.clone().into());
         }
 
-        if !plan.conflicting.is_empty() {
-            guards::require_restorable(&self.from, source).await?;
+        for timeline in guards::replacing_timelines(plan, stores) {
+            guards::require_restorable(&self.from, &stores.source.on(timeline)).await?;
         }
         Ok(endangered)
     }

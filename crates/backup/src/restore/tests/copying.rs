@@ -114,3 +114,27 @@ fn copy_without_the_key_never_shortens_an_encrypted_snapshot() {
     assert_eq!(copy_store(&from, &to, false).unwrap().failed.len(), 1);
     assert_eq!(fs::read(to.path(ENCRYPTED)).unwrap(), intact);
 }
+
+#[test]
+fn conflicts_of_a_second_writer_are_deleted_only_for_an_intact_chain() {
+    let (from, to) = (Fixture::new(), Fixture::new());
+    let history = History::puts(20);
+    to.full(&history, 10, 100).delta(&history, 11, 20, 250);
+    from.full(&history, 10, 100);
+    from.put("Incr-00000011-00000015-300", b"[");
+    fs::create_dir_all(from.path("../timelines/2")).unwrap();
+    from.put(
+        "../timelines/2/Full-00000000-00000005-200",
+        &history.full(5, &[]),
+    );
+    assert_eq!(from.listing().timelines().active().len(), 2);
+    let conflicting = to.path("Incr-00000011-00000020-250");
+
+    let error = copy_store(&from, &to, true).unwrap_err();
+    assert!(matches!(error, CopyError::UnrestorableSource(_)), "{error}");
+    assert!(conflicting.exists());
+
+    from.delta(&history, 11, 15, 300);
+    copy_store(&from, &to, true).unwrap();
+    assert!(!conflicting.exists());
+}
