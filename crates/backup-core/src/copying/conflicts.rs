@@ -64,6 +64,21 @@ fn first_conflicting_revision(stores: &Stores<'_>, source: &Listing) -> Option<R
     }
 
     // Garbage collection deletes nothing after the newest full snapshot of an active timeline.
-    let newest_full = source.bases().next()?;
-    Some(newest_full.key.name.last().next())
+    let newest_full = source.bases().next()?.last_revision();
+    let newest_excluded = newest_copy_of_excluded_full(stores, source).unwrap_or(newest_full);
+    Some(newest_full.max(newest_excluded).next())
+}
+
+/// Returns the revision of the newest full snapshot that the source excludes from restores, and that the destination has.
+///
+/// Garbage collection may have deleted the deltas before such a snapshot while it was not yet excluded. Without its copy,
+/// those deltas still conflict, because a restore at the destination would replay them.
+fn newest_copy_of_excluded_full(stores: &Stores<'_>, source: &Listing) -> Option<Revision> {
+    let excluded: Vec<_> = source.excluded().map(|name| name.not_final()).collect();
+    let destination = stores.destination.on(source.timeline().id);
+
+    let copy = destination
+        .bases()
+        .find(|full| full.readable() && excluded.contains(&full.key.name.not_final()))?;
+    Some(copy.last_revision())
 }

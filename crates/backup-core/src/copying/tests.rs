@@ -210,3 +210,22 @@ fn size_mismatch_is_verified_unless_in_the_manifest() {
     };
     assert_eq!((size_mismatches(""), size_mismatches(A.0)), (1, 0));
 }
+
+#[test]
+fn deltas_before_the_copy_of_an_excluded_full_snapshot_are_no_conflict() {
+    let excluded = format!("from/v2/{}", NEW.0);
+    let source = listing("from", &[OLD, NEW, A]).excluding([excluded.as_str()]);
+    let conflicting = |existing: &[(&str, u64)]| -> Vec<String> {
+        let stores = Stores {
+            source: &source,
+            source_manifest: &Manifest::default(),
+            destination: &listing("to", existing),
+            destination_manifest: &Manifest::default(),
+        };
+        let keys = conflicts::find(&stores);
+        keys.iter().map(ToString::to_string).collect()
+    };
+
+    assert_eq!(conflicting(&[OLD, OLD_DELTA, NEW, A, B]), [to(B)]);
+    assert_eq!(conflicting(&[OLD, OLD_DELTA]), [to(OLD_DELTA)]);
+}
