@@ -19,10 +19,12 @@ pub struct Comparison {
 /// The result of a [`Comparison`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Agreement {
+    /// At least one revision matches, and no comparable revision differs. A revision that either snapshot lacks, for
+    /// example after a compaction, is not compared.
     Same,
     /// The first revision that differs.
     DiffersAt(Revision),
-    /// Compaction has removed the events.
+    /// No revision could be compared, for example because compaction has removed the events.
     Unknown,
 }
 

@@ -2,16 +2,17 @@
 //!
 //! # Invariant
 //!
-//! The new database has the keys and values that etcd had at the last restored revision, each with its original revisions
-//! and version. No event is missing, and none is applied twice.
+//! Given complete snapshots of one history, the new database has the keys and values that etcd had at the last restored
+//! revision, each with its original revisions and version. No revision is left out, and none is applied twice.
 //!
 //! The invariant holds because each event corresponds to exactly one row of bucket `key`, so nothing has to be executed.
 //! The rows of the full snapshot (the *base*) are copied and the events appended in one streaming pass. An event is
 //! appended only if it continues the current revision or starts the next one. An event that the database had before the
 //! current delta is skipped, and any other event fails the replay. [`Replay::finish`] fails unless the target was reached.
 //!
-//! The replay does not compare a skipped event with the existing row. [`crate::restorable`] has checked that overlapping
-//! snapshots agree.
+//! The replay checks only that the revisions are consecutive. It cannot notice that a revision lacks one of its events, and
+//! does not compare a skipped event with the existing row. [`crate::restorable`] ends the chain where overlapping snapshots
+//! are known to differ, but an inconclusive comparison passes.
 //!
 //! # What is omitted or replaced
 //!
@@ -22,7 +23,7 @@
 //! | Members and raft position | Replaced by those of the [`Plan`]. See `buckets`. |
 //! | Removed members, cluster version, storage version and alarms | Dropped. |
 //! | Users and roles | Those of the base, because deltas do not record them. [`Plan::omits_users`] drops them. |
-//! | Leases | Those of the base, and those that the restored keys need. See `leases`. |
+//! | Leases | Those of the base, and those of the keys that come from a delta or a rewound base. See `leases`. |
 //! | Compaction markers | Kept. [`Retained::LiveKeys`] raises them to the last revision. |
 //! | The origin of an earlier restore | Kept, unless [`Plan::origin`] replaces it. |
 //! | Unknown buckets | Copied. |
@@ -47,7 +48,7 @@ pub use selection::{LiveRowScan, Retained, RowSelection, SelectingSink};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplayReport {
-    /// The revision of the base.
+    /// The revision of the base, after any rewind.
     pub base: Revision,
     /// The revision of the new database.
     pub revision: Revision,

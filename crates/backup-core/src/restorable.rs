@@ -14,7 +14,8 @@
 //! 4. Refuse any loss that the user has not accepted.
 //!
 //! The listing is the only evidence of what was backed up, so a restore cannot notice that the very last snapshots were
-//! deleted. A restore to a time also depends on clocks; a [`TimeWarning`] reports any reason to doubt them.
+//! deleted. A restore to a time also depends on clocks; a [`TimeWarning`] reports the first reason to doubt them that is
+//! detected.
 //!
 //! # Reads
 //!

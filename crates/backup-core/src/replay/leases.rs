@@ -1,4 +1,5 @@
-//! The leases of a restored database: those of the full snapshot, and any other that a restored key is attached to.
+//! The leases of a restored database: those of the full snapshot, and those of the keys that come from a delta or from a
+//! rewound full snapshot. A key of a full snapshot that is not rewound gets no new record, because the cluster had none either.
 //!
 //! Without a record of its lease, a key would never expire. Other leases get no record, because etcd revokes only about
 //! 1,000 per second, so thousands of unused leases would delay the expiry of locks.

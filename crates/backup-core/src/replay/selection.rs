@@ -1,7 +1,7 @@
 //! Omits the rows that a compaction would delete, so that a restored database never holds them.
 //!
 //! Whether a row is still needed depends on later rows. The chain is therefore replayed twice: into a [`LiveRowScan`], which
-//! writes nothing, and then into a [`SelectingSink`]. The result has the same rows as etcd keeps, so their hashes match.
+//! writes nothing, and then into a [`SelectingSink`]. The result has the rows that etcd hashes, so the hashes match.
 //!
 //! A row is *live* if it is the last change of its key and is no deletion. The scan identifies the live rows by their
 //! position in bucket `key`, so both passes must replay the same chain with the same plan.
@@ -18,7 +18,7 @@ use druid_etcd_format::offline_hash::LiveRows;
 pub enum Retained {
     /// Every row of the full snapshot and of the deltas.
     Everything,
-    /// The existing keys, and the deletions of the last revision. All earlier revisions are marked as compacted.
+    /// The existing keys, and all rows of the last revision. All earlier revisions are marked as compacted.
     LiveKeys,
     /// The rows that a member hashes at `revision` if its history starts at `compacted`. Only a restore test reads such a
     /// database.

@@ -1,7 +1,7 @@
 //! The chain to the latest revision of a timeline.
 //!
-//! The latest revision is the highest one in the name of any snapshot, even a corrupt one. A chain that ends below it
-//! loses data.
+//! The latest revision is the highest one in the name of any snapshot, even a corrupt one. If the user has named the
+//! base, other full snapshots do not count. A chain that ends below the latest revision loses data.
 
 use druid_etcd_format::Revision;
 

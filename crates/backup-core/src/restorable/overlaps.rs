@@ -1,4 +1,5 @@
-//! Checks that the overlapping snapshots along a chain have the same events.
+//! Checks that the overlapping deltas along a chain have the same events. The base is compared only with the first delta
+//! of the chain, and only if that delta starts inside the base.
 //!
 //! During a leader change, the former and the new leader both back up some revisions. Their deltas overlap, and agree.
 //!

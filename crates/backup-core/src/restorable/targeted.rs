@@ -5,7 +5,8 @@
 //! rewound only as far as its compaction revision, because etcd has discarded the history before that.
 //!
 //! A time is first translated into a revision. Only deltas have timestamps, so a time inside a gap is unreachable even if
-//! a later full snapshot could restore every revision of that gap.
+//! a later full snapshot could restore every revision of that gap. The exception is a snapshot that ends just before the
+//! gap and is dated at or after the target: its last revision is restored with a warning.
 
 use druid_etcd_format::Revision;
 use jiff::Timestamp;

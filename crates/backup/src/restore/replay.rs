@@ -164,7 +164,8 @@ impl ChainReplay<'_> {
         Ok(())
     }
 
-    /// Every delta has matched its name by now, so a missed target is attributed to the base.
+    /// Attributes a missed target to the base. No delta can lack a revision by now: the decoder has checked that the
+    /// revisions of each delta are consecutive, and their range has matched the name of the delta.
     fn finish(
         &self,
         replay: Replay,
