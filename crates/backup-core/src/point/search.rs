@@ -209,7 +209,10 @@ impl<'a> TimeSearch<'a> {
         };
         let snapshots = self.listing.snapshots();
 
-        let was_still_current = snapshots.iter().any(|snapshot| {
+        // This is no proof: a snapshot compaction also gives an old revision a new date, even if etcd had later revisions
+        // by then. The name does not distinguish that from the snapshot of an idle cluster, whose restore must not be
+        // refused, so `TimeWarning` reports the doubt.
+        let appears_still_current = snapshots.iter().any(|snapshot| {
             snapshot.last_revision() == reached
                 && self.listing.date(snapshot).as_second() >= self.target.as_second()
         });
@@ -217,7 +220,7 @@ impl<'a> TimeSearch<'a> {
             .iter()
             .any(|snapshot| snapshot.last_revision() > reached);
 
-        if was_still_current {
+        if appears_still_current {
             TimePosition::Revision(reached)
         } else if has_later_revisions {
             TimePosition::GapAfter(reached)

@@ -6,6 +6,10 @@
 //! Two clusters can also write to one timeline before either notices. They use the same revision numbers for different
 //! writes, so a chain that is built from names could mix them into a state that neither cluster ever had. Only the base
 //! and the revisions before the first difference are then safe to restore.
+//!
+//! One mix goes undetected: the base is from one cluster, all deltas around it are from the other, and one of them ends
+//! exactly at the base. An ordinary chain has the same names, so detecting this would cost most restores another download
+//! and another scan of the base.
 
 use druid_etcd_format::Revision;
 
