@@ -19,15 +19,17 @@ const NO_LEASE: i64 = 0;
 pub(super) struct Leases {
     /// By unsigned ID, which is the order of the rows.
     records: BTreeMap<u64, Lease>,
-    /// The keys whose current lease has no record, by the digest of the key.
-    attached: BTreeMap<[u8; 16], Attachment>,
+    /// The lease ID of each key whose lease has no record, by the digest of the key.
+    attached: BTreeMap<[u8; 16], i64>,
+    /// The leases of those keys, by ID.
+    missing: BTreeMap<i64, MissingLease>,
 }
 
-/// The lease of one key.
+/// A lease that has keys but no record.
 #[derive(Debug, Default)]
-struct Attachment {
-    lease: i64,
-    /// In seconds, if a put of this key has recorded it.
+struct MissingLease {
+    key_count: u64,
+    /// The longest TTL that a put has recorded, in seconds.
     ttl: Option<i64>,
 }
 
@@ -58,42 +60,48 @@ impl Leases {
             return;
         }
 
-        // A TTL belongs to its lease, so it is unknown once the key moves to another lease.
-        let entry = self.attached.entry(short_digest(key)).or_default();
-        let known_ttl = if entry.lease == lease {
-            entry.ttl
-        } else {
-            None
-        };
-        *entry = Attachment {
-            lease,
-            ttl: ttl.or(known_ttl),
-        };
+        let missing = self.missing.entry(lease).or_default();
+        missing.key_count += 1;
+        missing.ttl = missing.ttl.max(ttl);
+
+        // The previous lease is released last, so that it keeps its TTL if it is the same lease.
+        if let Some(previous) = self.attached.insert(short_digest(key), lease) {
+            self.release(previous);
+        }
     }
 
     /// Notes that a key no longer needs a new lease record.
     pub(super) fn detach(&mut self, key: &[u8]) {
         // This runs for most rows, so the digest is computed only if it can match.
-        if !self.attached.is_empty() {
-            self.attached.remove(&short_digest(key));
+        if !self.attached.is_empty()
+            && let Some(lease) = self.attached.remove(&short_digest(key))
+        {
+            self.release(lease);
+        }
+    }
+
+    /// Notes that a lease has lost a key. The TTL is forgotten with the last key, because the lease may have been revoked,
+    /// and a client can reuse its ID with another TTL.
+    fn release(&mut self, lease: i64) {
+        if let Some(missing) = self.missing.get_mut(&lease) {
+            missing.key_count -= 1;
+            if missing.key_count == 0 {
+                self.missing.remove(&lease);
+            }
         }
     }
 
     pub(super) fn forget_attachments(&mut self) {
         self.attached.clear();
+        self.missing.clear();
     }
 
-    /// Creates a record for each lease that still has a key. The lease gets the longest TTL that any of those keys has
-    /// recorded, or else `unknown_ttl`.
+    /// Creates a record for each lease that still has a key. The lease gets its recorded TTL, or else `unknown_ttl`.
     pub(super) fn add_missing_records(&mut self, unknown_ttl: i64) -> AddedLeases {
-        let mut ttl_by_lease: BTreeMap<i64, Option<i64>> = BTreeMap::new();
-        for attachment in std::mem::take(&mut self.attached).into_values() {
-            let longest = ttl_by_lease.entry(attachment.lease).or_default();
-            *longest = attachment.ttl.max(*longest);
-        }
+        self.attached.clear();
 
         let mut added = AddedLeases::default();
-        for (id, ttl) in ttl_by_lease {
+        for (id, MissingLease { ttl, .. }) in std::mem::take(&mut self.missing) {
             let lease = Lease {
                 id,
                 ttl: ttl.unwrap_or(unknown_ttl),

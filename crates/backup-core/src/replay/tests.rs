@@ -312,6 +312,25 @@ fn lease_granted_after_the_base_gets_a_record_while_it_has_keys() {
 }
 
 #[test]
+fn recorded_ttl_applies_as_long_as_the_lease_has_any_key() {
+    let events = [
+        put(b"a", 6, 5, None),
+        put(b"b", 7, 5, Some(10)),
+        delete(b"b", 8),
+        // Lease 6 may have been revoked and granted again with another TTL.
+        put(b"c", 9, 6, Some(20)),
+        delete(b"c", 10),
+        put(b"d", 11, 6, None),
+    ];
+
+    let (new, report) = replay(&base(), plan(), &[&events]).unwrap();
+
+    let expected = [lease(5, 10), lease(6, 3600), lease(7, 70), lease(-3, 30)];
+    assert_eq!(new[&b"lease"[..]], expected.into());
+    assert_eq!((report.leases_added, report.leases_guessed), (2, 1));
+}
+
+#[test]
 fn revision_bump_marks_earlier_revisions_compacted() {
     let bump = 1000.try_into().ok().map(Bump::By);
     let events = [put(b"a", 6, 0, None), put(b"b", 6, 0, None)];
