@@ -18,7 +18,8 @@ pub struct ReadSoFar {
     pub compacted: BTreeMap<Key, Revision>,
     /// Corrupt objects, each with the reason.
     pub damaged: BTreeMap<Key, String>,
-    /// Objects that a verification skipped, each with the reason: their key is missing, or they were deleted meanwhile.
+    /// Objects that a verification or a comparison skipped, each with the reason: their key is missing, or they were
+    /// archived or deleted meanwhile.
     pub skipped: BTreeMap<Key, String>,
     pub compared: BTreeMap<Comparison, Agreement>,
     /// Where the target time divides each delta.

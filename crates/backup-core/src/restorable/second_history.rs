@@ -64,7 +64,7 @@ fn check_suspects(
             // Suspects cannot be witnesses, because they may all belong to the second history.
             let deltas =
                 overlapping_deltas(listing, suspect).filter(|delta| !suspects.contains(delta));
-            compare_with_witnesses(suspect, std::iter::once(base).chain(deltas), known)?
+            compare_with_witnesses(suspect, base, deltas, known)?
         };
 
         let newest = Box::new(base.key.clone());
@@ -122,22 +122,57 @@ fn overlapping_deltas<'a>(
     })
 }
 
-/// Returns the first conclusive comparison. Compaction may have removed the events from a full snapshot, and a corrupt
-/// object cannot be compared.
+/// Compares a suspect with the base, and with the deltas if the base cannot decide. Compaction may have removed the events
+/// from a full snapshot, and a corrupt object cannot be compared.
 fn compare_with_witnesses<'a>(
     suspect: &Object,
-    witnesses: impl Iterator<Item = &'a Object>,
+    base: &Object,
+    deltas: impl Iterator<Item = &'a Object>,
     known: &ReadSoFar,
 ) -> Result<Agreement, Comparison> {
     if !known.is_usable(suspect) {
         return Ok(Agreement::Unknown);
     }
 
-    for witness in witnesses.filter(|witness| known.is_usable(witness)) {
-        let agreement = known.agreement(suspect, witness)?;
+    let deltas = deltas.filter(|delta| known.is_usable(delta));
+    if known.is_usable(base) {
+        match known.agreement(suspect, base)? {
+            Agreement::Same if suspect.last_revision() <= known.compaction_revision(base) => {
+                return confirm_partial_match(suspect, base, deltas, known);
+            }
+            agreement @ (Agreement::Same | Agreement::DiffersAt(_)) => return Ok(agreement),
+            Agreement::Unknown => {}
+        }
+    }
+
+    for delta in deltas {
+        let agreement = known.agreement(suspect, delta)?;
         if agreement != Agreement::Unknown {
             return Ok(agreement);
         }
     }
     Ok(Agreement::Unknown)
+}
+
+/// Checks a suspect that matches the remaining rows of a compacted base. Those rows may all precede the divergence, whereas
+/// a delta has every event. The match stands if no delta can be read, so the second history then goes undetected.
+fn confirm_partial_match<'a>(
+    suspect: &Object,
+    base: &Object,
+    deltas: impl Iterator<Item = &'a Object>,
+    known: &ReadSoFar,
+) -> Result<Agreement, Comparison> {
+    for delta in deltas.filter(|delta| !known.skipped.contains_key(&delta.key)) {
+        match known.agreement(suspect, delta)? {
+            Agreement::Same => break,
+            Agreement::Unknown => {}
+            difference @ Agreement::DiffersAt(_) => {
+                // A delta that differs from the base too is no evidence of the base's history.
+                if !matches!(known.agreement(delta, base)?, Agreement::DiffersAt(_)) {
+                    return Ok(difference);
+                }
+            }
+        }
+    }
+    Ok(Agreement::Same)
 }

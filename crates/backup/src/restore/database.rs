@@ -15,7 +15,7 @@ use druid_backup_core::origin::Origin;
 use druid_backup_core::point::{Point, TimeWarning};
 use druid_backup_core::raft_index::{StartInputs, highest_start, recorded_start};
 use druid_backup_core::replay::{Plan, ReplayReport};
-use druid_backup_core::restorable::{ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route};
+use druid_backup_core::restorable::{Read, ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route};
 use druid_common::clock;
 use druid_etcd_format::bolt::{DrainError, Sink};
 use druid_etcd_format::snapshot_file::{Database, SnapshotSummary};
@@ -163,7 +163,9 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
     loop {
         // The volume may not have room for an abandoned attempt beside the next download.
         let sink = (output.open)().map_err(RestoreError::output)?;
-        let outcome = match request.next(evidence.known)? {
+        let step = request.next(evidence.known)?;
+        let is_comparison = matches!(step, RestoreStep::Read(Read::Compare(_)));
+        let outcome = match step {
             RestoreStep::Read(read) => evidence
                 .read(read, progress)
                 .map(|()| None)
@@ -180,6 +182,14 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
                 return Ok((replayed, finished));
             }
             Ok(None) => {}
+            // Some comparisons are optional. A required one is requested again, and then fails the restore.
+            Err(ReplayFailure::Object(key, ReadError::Store(error)))
+                if is_comparison
+                    && (error.is_unretrievable() || error.key_error().is_some())
+                    && !evidence.known.skipped.contains_key(&*key) =>
+            {
+                evidence.known.skipped.insert(*key, error.kind.to_string());
+            }
             Err(ReplayFailure::Object(key, error)) => {
                 record_corruption(evidence.known, *key, error, source, progress)?;
             }

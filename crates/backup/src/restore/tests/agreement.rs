@@ -75,6 +75,59 @@ fn late_delta_is_compared_with_other_deltas_if_the_base_is_compacted() {
     assert_restores(&fixture, &history);
 }
 
+/// Returns the revisions up to 30. Of the revisions 11 to 25, a compaction keeps only those up to 14.
+fn history_with_overwritten_tail() -> History {
+    let mut history = History::puts(14);
+    history.0.extend((15..=30).map(|_| put("hot", "own")));
+    history
+}
+
+#[test]
+fn rows_from_before_the_divergence_do_not_clear_a_late_delta() {
+    let (fixture, own) = (Fixture::new(), history_with_overwritten_tail());
+    fixture
+        .put("Full-00000000-00000030-300", &own.compacted(30, 30))
+        .delta(&own, 11, 25, 900);
+    assert_restores(&fixture, &own);
+    fixture.delta(&own, 11, 30, 299);
+    assert_restores(&fixture, &own);
+
+    fixture.delta(&History::diverged(15, 25), 11, 25, 900);
+    assert_refused(&fixture, "the store contains two histories");
+}
+
+#[test]
+fn delta_that_differs_from_the_base_does_not_overrule_the_base() {
+    let (fixture, own) = (Fixture::new(), history_with_overwritten_tail());
+    fixture
+        .delta(&History::diverged(12, 28), 11, 28, 280)
+        .put("Full-00000000-00000030-300", &own.compacted(30, 30))
+        .delta(&own, 11, 25, 900);
+    assert_restores(&fixture, &own);
+}
+
+#[test]
+fn unretrievable_delta_is_skipped_only_if_the_base_has_cleared_the_late_delta() {
+    for (history, is_cleared) in [
+        (history_with_overwritten_tail(), true),
+        (History::diverged(2, 30), false),
+    ] {
+        let fixture = Fixture::new();
+        fixture
+            .delta(&history, 11, 30, 299)
+            .put("Full-00000000-00000030-300", &history.compacted(30, 30))
+            .delta(&history, 11, 25, 900);
+        let listing = fixture.listing();
+        fs::remove_file(fixture.path("Incr-00000011-00000030-299")).unwrap();
+        // This corrupt delta fails a restore that restarts from a new listing.
+        fixture.put("Incr-00000031-00000040-950", b"[");
+
+        let restored = fixture.source(&listing, Target::Latest, |it| fixture.replay(&it));
+
+        assert_eq!(restored.is_ok(), is_cleared);
+    }
+}
+
 #[test]
 fn clock_of_a_former_leader_may_be_ahead() {
     for skew in [300, 86_400] {
