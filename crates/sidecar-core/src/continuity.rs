@@ -1,7 +1,8 @@
 //! Decides whether a restore would continue the history of a member's data. Only then may it replace intact data.
 //!
-//! **The result is [`History::Same`] only if the backups contain the writes of the local data.** Revision numbers cannot show
-//! that, because two clusters use the same numbers for different writes. The comparison therefore has three steps:
+//! **The result is [`History::Same`] only if the backups match the end of the local data: the database's last revision,
+//! and the last write in the WAL.** Earlier writes are not compared. Revision numbers cannot show a match, because two
+//! clusters use the same numbers for different writes. The comparison therefore has three steps:
 //!
 //! 1. The timeline that a restore would select must descend from the data without leaving out any of its writes.
 //! 2. A snapshot must have the database's last revision with the same content, and no snapshot that a restore could read may
@@ -30,7 +31,7 @@ pub struct LocalHistory {
     pub database: Revision,
     /// The events of that revision, unless it has none or was compacted.
     pub fingerprint: Option<Fingerprint>,
-    /// The last revision, including the WAL.
+    /// An upper bound on the revision after etcd has applied the WAL. `pending` has the predicted revision.
     pub reached: Revision,
     /// The events of the last revision that is only in the WAL.
     pub pending: Option<Fingerprint>,

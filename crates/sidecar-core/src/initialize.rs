@@ -1,7 +1,7 @@
 //! The member start decision: what a member does with its data directory before etcd starts.
 //!
-//! **Unless the user requests it, a start never gives up writes that a usable copy of the data still has, and never creates
-//! a second cluster next to a surviving one.**
+//! **Unless the user requests it, a start never gives up writes that a usable copy of the data is known to have, and never
+//! creates a second cluster next to a surviving one.**
 //!
 //! [`decide`] takes the state of the volume, the backup store, the member Lease and the other members. The member then
 //! keeps its data, restores a backup, joins a cluster, bootstraps a new cluster, waits, or refuses to start. [`RULES`]
@@ -20,9 +20,15 @@
 //! - A new cluster is bootstrapped only if no earlier cluster can exist, if the user has accepted the data loss, or if the
 //!   operator has marked the data of a single member without a backup store as disposable.
 //!
-//! Two rules prefer availability, and start intact data without full evidence: [`orders::follow_recovery_order`] if the
-//! Lease is unreadable, and [`volume::wait_if_behind_store`] if the store is. Each explains what limits the damage. The test
-//! module `model` searches the states of a cluster that follows the rules.
+//! The test module `model` searches the states of a cluster that follows the rules.
+//!
+//! # When intact data starts without full evidence
+//!
+//! - The Lease is unreadable: see [`orders::follow_recovery_order`].
+//! - The store is unreadable, and the member has peers: see [`volume::wait_if_behind_store`].
+//! - The store is [contested](StoreState::Contested) or has several writers, so its backups may be another cluster's.
+//! - The revision that is estimated from the WAL reaches the store's. The estimate is an upper bound, so a volume that was
+//!   set back can lack one backed-up revision for each unapplied entry that changes no key.
 //!
 //! # When existing data is replaced
 //!

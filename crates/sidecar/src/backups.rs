@@ -129,8 +129,8 @@ impl StoreBackups {
                 {
                     Err(error.into())
                 }
-                // A full volume or a missing key must not pass for an unreachable store, with which a member of several
-                // starts.
+                // A full volume or a missing key is not an outage of the store. The snapshot then provides no evidence, and
+                // the comparison continues with the others.
                 Err(error) => {
                     tracing::warn!(object = %object.key, %error, "comparing a snapshot with the data failed");
                     Ok(None)

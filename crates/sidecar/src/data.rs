@@ -1,8 +1,9 @@
 //! Asynchronous access to the member's data directory, and to the records on its volume.
 //!
 //! **Invariant:** nothing in this module deletes etcd's keys. [`DataVolume::move_aside`] and [`DataVolume::rebuild`]
-//! keep the old directory under another name. [`DataVolume::make_single_member`] and
-//! [`DataVolume::clear_removal_marks`] work in place, and change only the membership.
+//! keep the old directory under another name. [`DataVolume::clear_removal_marks`] and
+//! [`DataVolume::make_single_member`] change the membership in place. The latter also commits the entire WAL, so etcd then
+//! applies entries that no quorum may have accepted, including deletions.
 //!
 //! This module makes no decision. [`druid_etcd::data_dir`] describes the files, and how a swap survives a crash.
 

@@ -1,8 +1,8 @@
 //! Executes the operator's orders during a recovery from quorum loss or a restore task, before etcd starts. The
 //! protocol is defined in [`druid_sidecar_core::recovery`]. The member that creates the new cluster is the *seed*.
 //!
-//! **Invariant:** a member that may have created a new cluster never answers a revocation with a hold. The operator
-//! would otherwise restart the previous cluster next to the new one.
+//! **Invariant:** a member that may have created a new cluster never answers a revocation with a hold, provided that it
+//! keeps its volume. The operator would otherwise restart the previous cluster next to the new one.
 //!
 //! The invariant holds because of the order of these steps, between any two of which the sidecar may crash:
 //! 1. The volume records an order that creates a cluster as started. From then on, a revocation does not stop the order.

@@ -5,7 +5,8 @@
 //!
 //! A recovery starts the seed only when no member runs etcd, and no other member gives up its data before the seed serves.
 //! Without `allowDataLoss`, a recovery fails if later writes may be on an unavailable member, on a broken disk, or in a
-//! backup that it cannot restore.
+//! backup that it cannot restore. Corrupt data on a working disk, a learner's data, and data that an earlier recovery has
+//! superseded never block it. The task's result names those volumes.
 //!
 //! The invariant holds because each [`Phase`] starts only when the previous one has stored its result:
 //!

@@ -6,8 +6,9 @@
 //! A replacement removes the member and deletes its PVC only while the other members alone are a quorum with identical
 //! data. It never removes the member on the new volume, and never deletes the new PVC.
 //!
-//! The first part holds because the checks in [`safety`] run at the admission, and again before each of these steps. Only a
-//! recent comparison of the same members' data is reused.
+//! The first part holds because the checks in [`safety`] run at the admission, and again before each of these steps. Only the
+//! comparison of the data is reused, while the member IDs stay the same. It lasts between a minute and an hour, depending on
+//! how long it took, even if a member restarts in that time.
 //!
 //! The second part holds because the admission *pins* the member ID, the pod UID and the PVC UID: it records them in the
 //! task's status before anything is changed. The successors have the same names but other IDs, so any operator process can
@@ -65,7 +66,7 @@ pub struct ReplacementInputs<'a> {
     pub observed: &'a Observed,
     /// What the task's status has recorded. `None` until the task is admitted.
     pub pinned: Option<&'a ReplacementResult>,
-    /// A recent result of [`Step::Compare`].
+    /// The last result of [`Step::Compare`], which can be up to an hour old.
     pub comparison: Option<&'a Comparison>,
     pub claim_removal: ClaimRemoval,
 }

@@ -74,7 +74,10 @@ pub(super) fn assess_data(inputs: &StartInputs) -> Result<DataCondition, Probe> 
     }
 }
 
-/// Checks that a single member has every backed-up write, because no peer can supply a missing one.
+/// Checks that a single member reaches the last backed-up revision, because no peer can supply a missing write.
+///
+/// `revision_with_wal` is an upper bound, so data that is slightly behind can pass. An estimate that is too low would be
+/// worse, because an older backup could then replace acknowledged writes.
 fn check_for_later_backups(
     inputs: &StartInputs,
     database: Revision,

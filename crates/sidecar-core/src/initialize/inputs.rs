@@ -53,7 +53,7 @@ pub struct StartInputs {
     pub mode: ValidationMode,
     /// `--accept-empty-store`: the user allows a single member that has lost its data to start empty.
     pub accept_empty_store: bool,
-    /// The policy in the member Lease. Data is protected while the Lease is unreadable.
+    /// The policy in the member Lease. An unreadable Lease counts as `Protected`. `accept_empty_store` overrides the policy.
     pub data_policy: DataPolicy,
     /// What the data records about its cluster, if the member last ran with other Kubernetes objects.
     pub inherited_data: Option<DataSummary>,
@@ -110,7 +110,8 @@ pub enum LocalData {
     Readable {
         /// The latest revision in the database.
         database: Revision,
-        /// The latest revision, including the entries in the WAL.
+        /// An upper bound on the revision after etcd has applied the WAL. Every unapplied entry that can write counts as one
+        /// revision, even a transaction that will fail.
         log: OnDemand<Revision>,
         /// The result of validating every database page and the entire WAL.
         deep: OnDemand<()>,
@@ -231,7 +232,7 @@ pub enum ValidationMode {
 /// A missing input that the caller must supply before [`super::decide`] can continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
-    /// Read the latest revision from the WAL.
+    /// Read the entire WAL, and estimate the revision that it reaches.
     Log,
     /// Validate every database page and the entire WAL.
     Deep,

@@ -74,7 +74,7 @@ pub(super) fn wait_if_behind_store(inputs: &StartInputs) -> RuleResult {
 
 /// The revisions that the backup store has and the volume lacks.
 struct MissingWrites {
-    /// The last revision on the volume, including the WAL.
+    /// An upper bound on the last revision on the volume, including the WAL.
     reached: Revision,
     /// The last revision in the store.
     newest: Revision,
@@ -101,8 +101,9 @@ fn find_missing_writes(inputs: &StartInputs) -> Result<Option<MissingWrites>, Pr
     }
 }
 
-/// Returns whether the later backups are proven not to continue this data. An inconclusive comparison does not count,
-/// because the last revision of an old volume is usually compacted in all remaining snapshots.
+/// Returns whether the later backups count as another history: they contradict this data or do not descend from it, the
+/// store has several writers, or a failed task has left them. A failed comparison does not count. Neither does an
+/// inconclusive one, because the last revision of an old volume is usually compacted in all remaining snapshots.
 fn backups_have_other_history(inputs: &StartInputs, reached: Revision) -> Result<bool, Probe> {
     let is_store_reachable = matches!(inputs.store, StoreState::Holds(_));
     match inputs.backup_history {

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "is")]
 pub enum Lineage {
-    /// The store has no later state of this data. Any higher revisions belong to another history.
+    /// The store ends at or before the revision that is estimated from the WAL, which is an upper bound, or its higher
+    /// revisions belong to another history.
     Current,
     /// This timeline continues the data, or has replaced it through a restore.
     Behind { timeline: TimelineId },

@@ -161,7 +161,8 @@ impl Initializer {
 
         let history = match self.compare_history(reached).await? {
             OnDemand::Found(history) => history,
-            // A member that is already waiting caches the failure as an inconclusive result, and keeps waiting.
+            // A member with peers waits after any failure. Until a comparison has completed, the next decision retries it.
+            // A later failure is cached as inconclusive, until the revision of the store or of the data changes.
             OnDemand::Broken(_) if cache.comparison.is_some() => History::Unknown,
             failed @ (OnDemand::Broken(_) | OnDemand::NotYet) => return Ok(failed),
         };

@@ -7,6 +7,8 @@
 //! - The same attempt has backed it up, and the backup has returned a point that restores it.
 //! - The restore has succeeded.
 //! - The volume would otherwise be too small to undo the task.
+//!
+//! If the store is ahead of the data, users and roles are not compared, so that point may restore different ones.
 
 use std::path::PathBuf;
 

@@ -7,7 +7,7 @@ use super::{Decision, Peer, PodPhase, Replacement, ReplacementBlocker, Step, Ver
 
 impl Replacement<'_> {
     /// Disarms a CORRUPT alarm once all other members serve, and all serving members have identical data. Otherwise the
-    /// alarm stays, which does not keep the task from finishing.
+    /// alarm stays, which does not keep the task from finishing. A comparison that keeps failing does fail the task.
     ///
     /// The member that the alarm names proves nothing, because a diverged leader accuses its followers.
     pub(super) fn disarm_corrupt_alarm(&self) -> Result<Option<Step>, ReplacementBlocker> {

@@ -87,8 +87,9 @@ pub struct MemberClaim {
 /// The result of comparing the data of some members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
+    /// The members whose comparison was requested.
     pub compared: BTreeSet<MemberId>,
-    /// The largest group with identical data.
+    /// The largest group that is known to have identical data. A result that shows a difference may omit members.
     pub agreeing: Answered<BTreeSet<MemberId>>,
 }
 

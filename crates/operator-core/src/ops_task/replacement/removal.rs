@@ -31,7 +31,8 @@ impl Replacement<'_> {
         }))
     }
 
-    /// Deletes the pod and the PVC, but never while the member is listed: a voter must not lose its raft log.
+    /// Deletes the pod and the PVC, unless the last observation lists the member: a voter must not lose its raft log. If the
+    /// old pod rejoins after that observation, its new member loses the volume, and must be removed too.
     pub(super) fn delete_old_objects(
         &self,
         pinned: &ReplacementResult,

@@ -104,8 +104,12 @@ pub(super) fn best_survivor<'a>(
         .max_by_key(|survivor| (survivor.log_position, Reverse(survivor.name))))
 }
 
-/// An earlier task that did not finish can leave volumes of several clusters. Removes those that are known not to be the
-/// current one.
+/// An earlier task that did not finish can leave volumes of several clusters. Removes those that the volumes' order
+/// records show as outdated.
+///
+/// The records have no sequence and do not expire, and only a seed reports one. If a later recovery has skipped an earlier
+/// seed, and the later seed has since lost its volume, the earlier seed wrongly counts as current. Only its [`Lineage`] can
+/// then block a recovery, and `allowDataLoss` overrides that.
 fn without_outdated_clusters(mut survivors: Vec<Survivor<'_>>) -> Vec<Survivor<'_>> {
     // A completed restore supersedes older data, because its cluster may have accepted writes since. The members that
     // have joined that cluster have its ID, and remain candidates.

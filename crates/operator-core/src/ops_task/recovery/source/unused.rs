@@ -97,7 +97,7 @@ impl Selection<'_> {
                 if self.supersedes(survivor) {
                     Some(UnusedVolume::Superseded)
                 } else if let Some(fault) = disk_fault
-                    && self.is_behind(survivor)
+                    && self.lacks_writes_of(survivor)
                 {
                     Some(UnusedVolume::BrokenDisk { fault })
                 } else {
@@ -112,8 +112,8 @@ impl Selection<'_> {
             .is_some_and(|best| best.cluster_id != survivor.cluster_id)
     }
 
-    /// Returns whether neither the best survivor nor the restored backup reaches as far as `survivor`.
-    fn is_behind(&self, survivor: Survivor<'_>) -> bool {
+    /// Returns whether `survivor` is ahead of both the best survivor and the restored backup.
+    fn lacks_writes_of(&self, survivor: Survivor<'_>) -> bool {
         let is_covered_by_member = self
             .best_survivor
             .is_some_and(|best| best.log_position >= survivor.log_position);
