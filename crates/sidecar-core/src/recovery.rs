@@ -99,7 +99,7 @@ pub struct Instruction {
 /// The copies of the data that may have writes which the seed lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnusedCopies {
-    /// The members that `allowDataLoss` has skipped. Their PVCs are kept.
+    /// The members whose volumes are among the copies. Their PVCs are kept.
     pub skipped: Vec<MemberName>,
     /// A description of each volume and backup.
     pub copies: Vec<String>,

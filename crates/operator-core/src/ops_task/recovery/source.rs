@@ -61,11 +61,7 @@ pub(super) fn select_seed(
         None => DataSource::latest_backup(backup_without_survivors(inputs, allow_data_loss)?),
     };
 
-    // A broken disk counts as skipped only if it may have later writes. Any other broken disk does not block the task.
-    let unused = unused_copies(inputs, best, source);
-    if !allow_data_loss {
-        require_working_disks(cluster, &unused.skipped)?;
-    }
+    let unused = unused_copies(inputs, best, source, allow_data_loss)?;
 
     let mut seed = match source {
         DataSource::Member(survivor) => SelectedSeed {

@@ -173,3 +173,34 @@ fn a_backup_of_another_version_is_reported() {
     // The members of the model run 3.5.
     assert_eq!(["3.5", "3.6"].map(is_reported), [false, true]);
 }
+
+#[test]
+fn corrupt_or_superseded_data_keeps_its_claim_and_its_member_joins() {
+    let corrupt = MemberData::Broken {
+        why: "corrupt WAL".to_owned(),
+    };
+    let earlier = Instruction::new("earlier", Order::Restore);
+    let seed = MemberData::Data {
+        cluster: "restored".to_owned(),
+        term: 1,
+        index: 1,
+        revision: 150,
+        recovered_by: Some(earlier.begin(Order::Restore).done()),
+    };
+
+    for unused in [corrupt, data(1, 200, 200)] {
+        let holds = [unused, seed.clone(), MemberData::Nothing];
+        let mut model = ModelState::of(&holds, restorable_to(150));
+        let steps = model.run(&wanted(false, true), 0);
+
+        assert_eq!(deleted_claims(&steps), [member(2)]);
+        assert_eq!(model.cluster.len(), 3);
+        assert!(
+            model
+                .result
+                .possible_loss
+                .unwrap()
+                .contains("volume of m-0")
+        );
+    }
+}

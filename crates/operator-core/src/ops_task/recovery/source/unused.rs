@@ -1,7 +1,7 @@
 //! Lists the volumes and backups that may have writes which the selected source lacks.
 //!
-//! The task's result names all of these copies. Some of the volumes also count as *skipped*: a recovery proceeds without
-//! them only with `allowDataLoss`, and `removeVolumes` does not delete their PVCs.
+//! The task's result names all of these copies. The members with such a volume count as *skipped*, so `removeVolumes` does
+//! not delete their PVCs. Only some of the volumes also require `allowDataLoss`.
 
 use std::fmt;
 
@@ -9,8 +9,10 @@ use druid_sidecar_core::recovery::{MemberData, UnusedCopies};
 use druid_upgrade::etcd::member::MemberName;
 
 use super::survivors::Survivor;
-use super::{DataSource, predates};
-use crate::ops_task::recovery::{Backup, MemberResources, RecoveryInputs, comma_separated};
+use super::{DataSource, predates, require_working_disks};
+use crate::ops_task::recovery::{
+    Backup, MemberResources, RecoveryBlocker, RecoveryInputs, comma_separated,
+};
 
 /// Why a volume that may have other writes is not the source.
 #[derive(Clone, Copy)]
@@ -35,11 +37,13 @@ struct Selection<'a> {
     restored_backup: Option<&'a Backup>,
 }
 
+/// Fails without `allow_data_loss` if a broken disk may have later writes. Any other broken disk does not block the task.
 pub(super) fn unused_copies(
     inputs: &RecoveryInputs<'_>,
     best_survivor: Option<Survivor<'_>>,
     source: DataSource<'_>,
-) -> UnusedCopies {
+    allow_data_loss: bool,
+) -> Result<UnusedCopies, RecoveryBlocker> {
     let cluster = &inputs.cluster;
     let selection = Selection {
         best_survivor,
@@ -53,10 +57,11 @@ pub(super) fn unused_copies(
 
     for (name, member) in cluster.resources {
         if let Some(reason) = selection.unused_volume(cluster.task, name, member) {
-            copies.push(format!("the volume of {name} ({reason})"));
-            if reason.counts_as_skipped() {
-                skipped.push(name.clone());
+            if reason.requires_consent() && !allow_data_loss {
+                require_working_disks(cluster, [name])?;
             }
+            copies.push(format!("the volume of {name} ({reason})"));
+            skipped.push(name.clone());
         }
     }
 
@@ -71,7 +76,7 @@ pub(super) fn unused_copies(
         copies.extend(selection.unused_backup(backup));
     }
 
-    UnusedCopies { skipped, copies }
+    Ok(UnusedCopies { skipped, copies })
 }
 
 impl Selection<'_> {
@@ -146,8 +151,8 @@ impl Selection<'_> {
 }
 
 impl UnusedVolume<'_> {
-    /// A skipped volume might have been the source if its node and its disk had worked.
-    fn counts_as_skipped(self) -> bool {
+    /// The user must agree to skip a volume that might have been the source if its node and its disk had worked.
+    fn requires_consent(self) -> bool {
         match self {
             Self::NotReported | Self::BrokenDisk { .. } => true,
             Self::Superseded | Self::Ineligible { .. } => false,
