@@ -204,3 +204,24 @@ fn corrupt_or_superseded_data_keeps_its_claim_and_its_member_joins() {
         );
     }
 }
+
+#[test]
+fn data_below_the_backup_keeps_its_claim_unless_the_histories_were_compared() {
+    let behind = Lineage::Behind {
+        timeline: TimelineId::INITIAL,
+    };
+    for (is_disk_broken, lineage) in [(true, None), (false, None), (false, Some(behind))] {
+        let is_kept = lineage.is_none();
+        let mut model = ModelState::of(&[data(1, 90, 90), MemberData::Nothing], restorable_to(100));
+        model.lineage = lineage;
+        if is_disk_broken {
+            model.broken.insert(member(0));
+        }
+        let steps = model.run(&wanted(false, true), 0);
+
+        assert_eq!(seeds(&steps), [("m-1".to_owned(), Order::Restore)]);
+        assert_eq!(deleted_claims(&steps).is_empty(), is_kept);
+        let loss = model.result.possible_loss.unwrap();
+        assert_eq!(loss.contains("volume of m-0"), is_kept, "{loss}");
+    }
+}

@@ -24,6 +24,8 @@ enum UnusedVolume<'a> {
     },
     /// The data does not belong to the current cluster.
     Superseded,
+    /// A backup replaces the data, but may belong to another history.
+    NotCompared,
     /// The disk works, but its data is corrupt or that of a learner.
     Ineligible {
         why: &'a str,
@@ -105,6 +107,8 @@ impl Selection<'_> {
                     && self.lacks_writes_of(survivor)
                 {
                     Some(UnusedVolume::BrokenDisk { fault })
+                } else if self.replaces_without_comparison(survivor) {
+                    Some(UnusedVolume::NotCompared)
                 } else {
                     None
                 }
@@ -126,6 +130,15 @@ impl Selection<'_> {
             .restored_revision()
             .is_some_and(|restored| restored >= survivor.revision);
         !is_covered_by_member && !is_covered_by_backup
+    }
+
+    /// Returns whether only its revision suggests that the restored backup has the writes of `survivor`. Neither an older
+    /// sidecar nor one with a broken disk compares histories. The best survivor's comparison also covers the logs behind it.
+    fn replaces_without_comparison(&self, survivor: Survivor<'_>) -> bool {
+        let is_compared = self.best_survivor.is_some_and(|best| {
+            best.lineage.is_some() && best.log_position >= survivor.log_position
+        });
+        self.restored_backup.is_some() && !is_compared
     }
 
     /// Describes a backup that is not completely restorable, is higher than the source, or is later than the restored one.
@@ -155,7 +168,7 @@ impl UnusedVolume<'_> {
     fn requires_consent(self) -> bool {
         match self {
             Self::NotReported | Self::BrokenDisk { .. } => true,
-            Self::Superseded | Self::Ineligible { .. } => false,
+            Self::Superseded | Self::NotCompared | Self::Ineligible { .. } => false,
         }
     }
 }
@@ -166,6 +179,7 @@ impl fmt::Display for UnusedVolume<'_> {
             Self::NotReported => f.write_str("not reported"),
             Self::BrokenDisk { fault } => write!(f, "broken disk: {fault}"),
             Self::Superseded => f.write_str("replaced by an earlier recovery"),
+            Self::NotCompared => f.write_str("not compared with the backup"),
             Self::Ineligible { why } => f.write_str(why),
         }
     }
