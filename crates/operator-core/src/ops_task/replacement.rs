@@ -7,8 +7,8 @@
 //! data. It never removes the member on the new volume, and never deletes the new PVC.
 //!
 //! The first part holds because the checks in [`safety`] run at the admission, and again before each of these steps. Only the
-//! comparison of the data is reused, while the member IDs stay the same. It lasts between a minute and an hour, depending on
-//! how long it took, even if a member restarts in that time.
+//! comparison of the data is reused, while the member IDs and the CORRUPT alarms stay the same. It lasts between a minute
+//! and an hour, depending on how long it took, even if a member restarts in that time.
 //!
 //! The second part holds because the admission *pins* the member ID, the pod UID and the PVC UID: it records them in the
 //! task's status before anything is changed. The successors have the same names but other IDs, so any operator process can

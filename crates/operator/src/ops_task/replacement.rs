@@ -245,7 +245,7 @@ impl ReplacementAttempt<'_> {
 
         let ttl = reuse_period(&hashes, started.elapsed()).max(COMPARISON_TTL);
         Ok(CachedComparison {
-            result: Comparison::from_hashes(members, hashes),
+            result: Comparison::from_hashes(members, hashes).with_alarms_of(&survey.observed),
             expires: Instant::now() + ttl,
         })
     }

@@ -310,7 +310,7 @@ impl State {
                 self.compared = id;
                 return step;
             }
-            let comparison = tests::comparison(compared, &[OLD.into()]);
+            let comparison = tests::comparison(compared, &[OLD.into()]).with_alarms_of(&seen);
             step = decide(&ReplacementInputs {
                 comparison: Some(&comparison),
                 ..inputs

@@ -91,6 +91,8 @@ pub struct Comparison {
     pub compared: BTreeSet<MemberId>,
     /// The largest group that is known to have identical data. A result that shows a difference may omit members.
     pub agreeing: Answered<BTreeSet<MemberId>>,
+    /// The members that CORRUPT alarms named before the comparison started.
+    alarms: BTreeSet<MemberId>,
 }
 
 impl Observed {
@@ -195,7 +197,25 @@ impl Comparison {
             }
             Hashes::Unknown(why) => Answered::Unknown(why),
         };
-        Self { compared, agreeing }
+        Self {
+            compared,
+            agreeing,
+            alarms: BTreeSet::new(),
+        }
+    }
+
+    /// Records the alarms of the observation that preceded the comparison.
+    #[must_use]
+    pub fn with_alarms_of(mut self, observed: &Observed) -> Self {
+        self.alarms = observed.corrupt.iter().copied().collect();
+        self
+    }
+
+    /// After a comparison, a member can stop, start or rejoin with another ID, and etcd can detect new corruption. The
+    /// result therefore counts only for the same member IDs and the same CORRUPT alarms.
+    pub(super) fn applies_to(&self, members: &BTreeSet<MemberId>, observed: &Observed) -> bool {
+        let alarms: BTreeSet<_> = observed.corrupt.iter().copied().collect();
+        self.compared == *members && self.alarms == alarms
     }
 }
 

@@ -116,9 +116,6 @@ impl Replacement<'_> {
     }
 
     /// Returns the largest group with identical data among `members`.
-    ///
-    /// A member can stop, start or rejoin with another ID after a comparison. The last comparison therefore counts only if
-    /// it has covered exactly these member IDs.
     pub(super) fn largest_agreeing_group<'p>(
         &self,
         members: impl Iterator<Item = &'p Peer>,
@@ -126,7 +123,10 @@ impl Replacement<'_> {
         let members: BTreeMap<_, _> = members.map(|peer| (peer.name.clone(), peer.id)).collect();
         let ids: BTreeSet<_> = members.values().copied().collect();
 
-        let Some(comparison) = self.comparison.filter(|last| last.compared == ids) else {
+        let Some(comparison) = self
+            .comparison
+            .filter(|last| last.applies_to(&ids, self.observed))
+        else {
             return Ok(DataCheck::Due(members));
         };
         match &comparison.agreeing {

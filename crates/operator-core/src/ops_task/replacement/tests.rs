@@ -80,6 +80,17 @@ fn cluster(members: &str) -> Observed {
 }
 
 fn step(seen: &Observed, pinned: Option<&ReplacementResult>, diverged: &[u64]) -> Decision {
+    step_after(seen, pinned, |members| {
+        comparison(members, diverged).with_alarms_of(seen)
+    })
+}
+
+/// Decides with the comparison that `compare` returns for the requested members.
+fn step_after(
+    seen: &Observed,
+    pinned: Option<&ReplacementResult>,
+    compare: impl Fn(&BTreeMap<MemberName, MemberId>) -> Comparison,
+) -> Decision {
     let inputs = ReplacementInputs {
         observed: seen,
         pinned,
@@ -90,7 +101,7 @@ fn step(seen: &Observed, pinned: Option<&ReplacementResult>, diverged: &[u64]) -
         return decide(&inputs);
     };
     decide(&ReplacementInputs {
-        comparison: Some(&comparison(&members, diverged)),
+        comparison: Some(&compare(&members)),
         ..inputs
     })
 }
@@ -220,5 +231,18 @@ fn only_a_hold_keeps_the_last_old_member_from_being_replaced() {
             matches!(last, Ok(Step::Finished(_))),
             cluster_version == "3.6"
         );
+    }
+}
+
+#[test]
+fn a_new_alarm_requires_a_new_comparison() {
+    // The next steps would be the removal, the deletion and the disarming.
+    for (members, claim) in [("dLf", "0"), ("-Lf", "0"), ("fLf", "gone")] {
+        let mut seen = cluster(members);
+        seen.corrupt = vec![MemberId(2)];
+
+        let before_alarm = |members: &_| comparison(members, &[]);
+        let next = step_after(&seen, Some(&pinned(claim)), before_alarm);
+        assert!(matches!(next, Ok(Step::Compare(_))), "{members}: {next:?}");
     }
 }
