@@ -69,7 +69,7 @@ pub(super) fn assess_data(inputs: &StartInputs) -> Result<DataCondition, Probe> 
                     return Ok(condition);
                 }
             }
-            check_integrity(inputs.mode, deep)
+            check_integrity(inputs, deep)
         }
     }
 }
@@ -104,16 +104,18 @@ fn check_for_later_backups(
     compare_with_store(inputs, reached)
 }
 
-/// Requires a validation of every database page and the entire WAL after an unclean shutdown.
+/// Requires a validation of every database page and the entire WAL after an unclean shutdown. Corruption that any probe
+/// has found counts after a clean shutdown too.
 fn check_integrity(
-    mode: ValidationMode,
+    inputs: &StartInputs,
     full_validation: &OnDemand<()>,
 ) -> Result<DataCondition, Probe> {
-    match full_validation {
-        OnDemand::NotYet if mode == ValidationMode::Full => Err(Probe::Deep),
-        OnDemand::NotYet | OnDemand::Found(()) => Ok(DataCondition::Usable),
-        OnDemand::Broken(why) => Ok(DataCondition::corrupt(why)),
+    if inputs.mode == ValidationMode::Full && *full_validation == OnDemand::NotYet {
+        return Err(Probe::Deep);
     }
+
+    let corruption = inputs.data.corruption();
+    Ok(corruption.map_or(DataCondition::Usable, DataCondition::corrupt))
 }
 
 /// Decides whether the backups supersede readable data whose last revision is `reached`.

@@ -924,3 +924,15 @@ fn objects_from_before_a_scale_out_do_not_restore_a_backup() {
         assert_eq!(decision, Ok(expected));
     }
 }
+
+#[test]
+fn member_with_peers_does_not_start_on_a_wal_that_is_known_to_be_corrupt() {
+    let decision = one_of_three(
+        readable(OnDemand::Broken(broken()), OnDemand::NotYet),
+        StoreState::Holds(revision(60)),
+        MembershipStatus::Silent,
+        RunHistory::Before,
+    );
+    let refusal = Refusal::NoQuorum { why: broken() };
+    assert_eq!(decision, Ok(Decision::Refuse(refusal)));
+}
