@@ -99,7 +99,7 @@ impl Replacement<'_> {
         } else if self.serving_members().count() < self.quorum_size() {
             Err(self.no_quorum())
         } else {
-            Err(ReplacementBlocker::NewMemberDiffers)
+            Err(self.disagreement(ReplacementBlocker::NewMemberDiffers))
         }
     }
 

@@ -91,6 +91,8 @@ pub struct Comparison {
     pub compared: BTreeSet<MemberId>,
     /// The largest group that is known to have identical data. A result that shows a difference may omit members.
     pub agreeing: Answered<BTreeSet<MemberId>>,
+    /// The first member that such a result omits, for example because its hash timed out.
+    pub(super) omitted: Option<MemberName>,
     /// The members that CORRUPT alarms named before the comparison started.
     alarms: BTreeSet<MemberId>,
 }
@@ -185,6 +187,14 @@ impl MemberClaim {
 impl Comparison {
     pub fn from_hashes(members: &BTreeMap<MemberName, MemberId>, hashes: Hashes) -> Self {
         let compared: BTreeSet<_> = members.values().copied().collect();
+        let omitted = match &hashes {
+            Hashes::Different { hashes, .. } => members
+                .keys()
+                .find(|name| !hashes.contains_key(*name))
+                .cloned(),
+            Hashes::Equal { .. } | Hashes::Unknown(_) => None,
+        };
+
         let agreeing = match hashes {
             Hashes::Equal { .. } => Answered::Known(compared.clone()),
             Hashes::Different { hashes, .. } => {
@@ -200,6 +210,7 @@ impl Comparison {
         Self {
             compared,
             agreeing,
+            omitted,
             alarms: BTreeSet::new(),
         }
     }

@@ -111,7 +111,7 @@ impl Replacement<'_> {
             Some(first) if agreeing.len() >= self.quorum_size() => {
                 Ok(DataCheck::Done(AgreeingQuorum { ids, first }))
             }
-            Some(_) | None => Err(ReplacementBlocker::NoAgreement),
+            Some(_) | None => Err(self.disagreement(ReplacementBlocker::NoAgreement)),
         }
     }
 
@@ -132,6 +132,17 @@ impl Replacement<'_> {
         match &comparison.agreeing {
             Answered::Known(agreeing) => Ok(DataCheck::Done(agreeing)),
             Answered::Unknown(why) => Err(ReplacementBlocker::NotComparable(why.clone())),
+        }
+    }
+
+    /// Returns the final `verdict` only if the comparison has covered every member. An omitted member may belong to the
+    /// agreeing group, so the comparison is then retried.
+    pub(super) fn disagreement(&self, verdict: ReplacementBlocker) -> ReplacementBlocker {
+        match self.comparison.and_then(|last| last.omitted.as_ref()) {
+            Some(omitted) => ReplacementBlocker::NotComparable(format!(
+                "some members differ, and {omitted} has no comparable hash"
+            )),
+            None => verdict,
         }
     }
 

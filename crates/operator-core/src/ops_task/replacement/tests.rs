@@ -246,3 +246,30 @@ fn a_new_alarm_requires_a_new_comparison() {
         assert!(matches!(next, Ok(Step::Compare(_))), "{members}: {next:?}");
     }
 }
+
+#[test]
+fn a_difference_that_omits_a_member_is_retried_unless_the_rest_suffices() {
+    let replaced = pinned("gone");
+    for (members, pinned, omitted, expected) in [
+        ("dfffL", None, "m-4", "Err(NotComparable"),
+        ("ffffL", Some(&replaced), "m-0", "Err(NotComparable"),
+        ("ffffL", Some(&replaced), "m-4", "Ok(Finished"),
+    ] {
+        let next = step_after(&cluster(members), pinned, |members| {
+            let hashes = members
+                .keys()
+                .filter(|name| name.0 != omitted)
+                .map(|name| (name.clone(), u32::from(name.0 == "m-1")))
+                .collect();
+            Comparison::from_hashes(
+                members,
+                Hashes::Different {
+                    revision: 1,
+                    hashes,
+                },
+            )
+        });
+        let found = format!("{next:?}");
+        assert!(found.starts_with(expected), "{members} {omitted}: {found}");
+    }
+}
