@@ -305,6 +305,26 @@ proptest! {
     }
 }
 
+/// Cluster 0 returns to `v2/` with a full snapshot. While its snapshotter is down, cluster 1 stores a lower delta there.
+#[test]
+fn a_late_delta_of_a_second_writer_is_not_collected() {
+    use Op::{Audit, Collect, Copy, Restart, Write};
+    let ops = [
+        (0, Copy),
+        (0, Restart),
+        (1, Write(2)),
+        (0, Write(1)),
+        (0, Write(2)),
+        (0, Restart),
+        (0, Write(5)),
+        (0, Restart),
+        (1, Audit),
+        (1, Write(1)),
+        (0, Collect),
+    ];
+    simulate(&ops, None);
+}
+
 /// The random search needs thousands of cases to find these sequences.
 #[test]
 fn rare_interleavings_of_two_writers_keep_the_invariants() {

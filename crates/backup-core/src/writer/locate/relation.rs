@@ -119,19 +119,39 @@ fn has_foreign_snapshot(
     cluster: &Cluster,
     evidence: &Evidence,
 ) -> Result<bool, Probe> {
-    let overlapping_deltas = listing
+    let suspect_deltas = listing
         .overlaps()
         .into_iter()
         .flat_map(<[&Object; 2]>::from)
+        .chain(late_deltas(listing))
         .filter(|delta| !is_superseded_and_predates_record(listing, delta))
         .take(MAX_OVERLAP_COMPARISONS);
 
-    for suspect in overlapping_deltas.chain(suspect_base(listing, cluster)) {
+    for suspect in suspect_deltas.chain(suspect_base(listing, cluster)) {
         if evidence.compare(suspect, None)? == History::Other {
             return Ok(true);
         }
     }
     Ok(false)
+}
+
+/// Returns the deltas that were taken after the newest full snapshot although they end before it, highest revision first.
+/// Such a delta need not overlap another one, and garbage collection would delete it as superseded.
+fn late_deltas(listing: &Listing) -> Vec<&Object> {
+    let Some(newest_full) = listing.bases().next() else {
+        return Vec::new();
+    };
+    let full = &newest_full.key.name;
+
+    listing
+        .snapshots()
+        .iter()
+        .rev()
+        .filter(|snapshot| snapshot.readable() && snapshot.key.name.kind() != Kind::Full)
+        .filter(|delta| {
+            delta.key.name.last() < full.last() && delta.key.name.created() > full.created()
+        })
+        .collect()
 }
 
 /// In a store without records, a full snapshot supersedes another history without separating it. The deltas that remain
