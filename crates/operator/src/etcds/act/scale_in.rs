@@ -141,7 +141,22 @@ async fn delete_member_objects(
         && let Some(name) = view.observed.objects.claim_of(&view.spec().pod(ordinal))
         && let Some(claim) = apis.claim(&view.key.namespace, &name).await?
     {
-        delete_claim(apis, &view.key.namespace, &claim, lease).await?;
+        match delete_claim(apis, &view.key.namespace, &claim, lease).await {
+            // The permission is optional, and Gardener's role lacks it. An error would block every later step.
+            Err(error) if error.status() == Some(403) => {
+                let note =
+                    format!("PVC {name} of a removed member was kept; delete it manually: {error}");
+                // Events with the same action and reason are merged, and keep only the first message.
+                apis.warn(
+                    view.etcd,
+                    &format!("DeleteVolume{ordinal}"),
+                    "VolumeNotDeleted",
+                    &note,
+                )
+                .await;
+            }
+            deleted => deleted?,
+        }
     }
     apis.delete(lease).await
 }

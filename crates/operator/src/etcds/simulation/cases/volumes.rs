@@ -88,3 +88,22 @@ fn a_kept_pvc_that_cannot_be_expanded_is_reported_once_and_fails_no_reconcile() 
         assert_eq!(events.matches("PVC a-a-1").count(), 1, "{events}");
     });
 }
+
+#[test]
+fn a_scale_in_finishes_without_the_permission_to_delete_pvcs() {
+    case(true, async |it| {
+        it.perform(Action::GardenerRole);
+        it.edit(0, |etcd| {
+            etcd["spec"]["persistentVolumeClaimRetentionPolicy"] =
+                json!({ "whenScaled": "Delete" });
+        });
+        it.scale(0, 1);
+        it.wait(60).await;
+
+        assert_eq!(it.operation("a")["state"], "Succeeded");
+        assert_eq!(it.get("leases", "a-1"), Value::Null);
+        assert_ne!(it.get(CLAIMS, "a-a-1"), Value::Null);
+        let events = it.cluster().server.events.join("\n");
+        assert!(events.contains("PVC a-a-1"), "{events}");
+    });
+}
