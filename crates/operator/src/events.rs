@@ -19,8 +19,8 @@ const MAX_MESSAGE_BYTES: usize = 1000;
 /// A repeat within this time increases the count of the earlier Event, as in client-go.
 const SERIES_WINDOW: SignedDuration = SignedDuration::from_mins(6);
 
-/// Identifies the repeats of an Event: the object's namespace, name and UID, then type, reason and action.
-type SeriesKey = [Option<String>; 6];
+/// Identifies the repeats of an Event: the object's namespace, name and UID, then type, reason, action and message.
+type SeriesKey = [Option<String>; 7];
 
 /// Lists the Events of an object. They only explain a wait, so a failed request yields none.
 pub(super) async fn events_about(client: &Client, object: &ObjectMeta) -> Vec<CoreEvent> {
@@ -145,6 +145,7 @@ fn series_key(event: &CoreEvent) -> SeriesKey {
         &event.type_,
         &event.reason,
         &event.action,
+        &event.message,
     ]
     .map(Clone::clone)
 }

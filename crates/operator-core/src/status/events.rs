@@ -30,7 +30,7 @@ pub fn backup_events(
         && let Some(revision) = restore_bump
         && previous(Kind::Restored).is_none_or(|old| old.message != it.message)
     {
-        // Events with the same action and reason are merged into a series, which keeps only the first message.
+        // The revision in the action identifies the restore.
         events.push((
             format!("Restore-{revision}"),
             event(it, LOSSY.contains(&it.reason.as_str())),

@@ -146,14 +146,8 @@ async fn delete_member_objects(
             Err(error) if error.status() == Some(403) => {
                 let note =
                     format!("PVC {name} of a removed member was kept; delete it manually: {error}");
-                // Events with the same action and reason are merged, and keep only the first message.
-                apis.warn(
-                    view.etcd,
-                    &format!("DeleteVolume{ordinal}"),
-                    "VolumeNotDeleted",
-                    &note,
-                )
-                .await;
+                apis.warn(view.etcd, "Scale", "VolumeNotDeleted", &note)
+                    .await;
             }
             deleted => deleted?,
         }

@@ -105,5 +105,7 @@ fn a_scale_in_finishes_without_the_permission_to_delete_pvcs() {
         assert_ne!(it.get(CLAIMS, "a-a-1"), Value::Null);
         let events = it.cluster().server.events.join("\n");
         assert!(events.contains("PVC a-a-1"), "{events}");
+        // The second Event has the same reason, and must not be merged into the first.
+        assert!(events.contains("PVC a-a-2"), "{events}");
     });
 }
