@@ -13,6 +13,9 @@ use super::{
 use crate::ops_task::answer::{NotRestorable, restorable};
 use crate::released_messages;
 
+/// A new cluster briefly has this cluster version, so its first snapshot may not show which etcd has written it.
+const UNDECIDED_CLUSTER_VERSION: &str = "3.0";
+
 /// The verification state of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backup {
@@ -72,7 +75,10 @@ impl Backup {
                     revision: covered.revision,
                     written: Some(covered.at),
                     cluster: body["cluster"].as_str().map(str::to_owned),
-                    version: body["etcdVersion"].as_str().map(str::to_owned),
+                    version: body["etcdVersion"]
+                        .as_str()
+                        .filter(|version| *version != UNDECIDED_CLUSTER_VERSION)
+                        .map(str::to_owned),
                 };
             }
             Err(refusal) => refusal,

@@ -172,6 +172,7 @@ fn a_backup_of_another_version_is_reported() {
     };
     // The members of the model run 3.5.
     assert_eq!(["3.5", "3.6"].map(is_reported), [false, true]);
+    assert!(!is_reported("3.0"));
 }
 
 #[test]
