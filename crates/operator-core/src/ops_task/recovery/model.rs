@@ -1124,6 +1124,20 @@ fn only_a_completed_earlier_restore_supersedes_other_data() {
     assert_eq!(source(&[old, alone]), two);
     let again = of("e", 8, recovered_by(Order::Restore, false));
     assert_eq!(source(&[restored, again]), two);
+
+    // A later recovery has skipped the seed, and only a member that joined the later cluster is left.
+    let started_at = |cluster: &str, seconds: u64, recovered_by| MemberData::Data {
+        cluster: cluster.to_owned(),
+        term: 2,
+        index: seconds * 1_000_000,
+        revision: 8,
+        recovered_by,
+    };
+    let skipped = started_at("d", 1_800_000_000, recovered_by(Order::Fork, false));
+    let later = started_at("e", 1_800_000_060, None);
+    let earlier = started_at("c", 1_700_000_000, None);
+    assert_eq!(source(&[skipped.clone(), later]), two);
+    assert_eq!(source(&[earlier, skipped]), seed(1));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use druid_backup_core::raft_index;
 use druid_sidecar_core::recovery::{Lineage, MemberData, Order, OrderRecord};
 use druid_upgrade::etcd::member::MemberName;
 
@@ -106,20 +107,14 @@ pub(super) fn best_survivor<'a>(
 
 /// An earlier task that did not finish can leave volumes of several clusters. Removes those that the volumes' order
 /// records show as outdated.
-///
-/// The records have no sequence and do not expire, and only a seed reports one. If a later recovery has skipped an earlier
-/// seed, and the later seed has since lost its volume, the earlier seed wrongly counts as current. Only its [`Lineage`] can
-/// then block a recovery, and `allowDataLoss` overrides that.
 fn without_outdated_clusters(mut survivors: Vec<Survivor<'_>>) -> Vec<Survivor<'_>> {
-    // A completed restore supersedes older data, because its cluster may have accepted writes since. The members that
-    // have joined that cluster have its ID, and remain candidates.
-    let restored_clusters: BTreeSet<&str> = survivors
+    let seeds: Vec<Survivor<'_>> = survivors
         .iter()
         .filter(|survivor| survivor.earlier_restore == EarlierRestore::Completed)
-        .map(|survivor| survivor.cluster_id)
+        .copied()
         .collect();
-    if !restored_clusters.is_empty() {
-        survivors.retain(|survivor| restored_clusters.contains(survivor.cluster_id));
+    if !seeds.is_empty() {
+        survivors.retain(|survivor| !seeds.iter().all(|seed| supersedes(seed, survivor)));
         return survivors;
     }
 
@@ -134,6 +129,19 @@ fn without_outdated_clusters(mut survivors: Vec<Survivor<'_>>) -> Vec<Survivor<'
         survivors.retain(is_untouched);
     }
     survivors
+}
+
+/// A completed restore supersedes older data, because its cluster may have accepted writes since. The members that have
+/// joined that cluster have its ID, and remain candidates.
+///
+/// The record of a restore does not expire, so `seed` may itself have been skipped by a later recovery, whose seed has since
+/// lost its volume. The raft index reveals that, because a restored cluster starts above all earlier ones. An index that was
+/// never raised shows nothing: see [`raft_index`].
+fn supersedes(seed: &Survivor<'_>, other: &Survivor<'_>) -> bool {
+    let index = other.log_position.index;
+    let is_restored_later = raft_index::is_raised(index) && index > seed.log_position.index;
+
+    other.cluster_id != seed.cluster_id && !is_restored_later
 }
 
 /// The logs of different clusters cannot be compared, so the user must choose. `allowDataLoss` does not override this.
