@@ -252,6 +252,29 @@ fn newest(dir: &DataDir) -> OnDemand<i64> {
     }
 }
 
+/// A volume that was set back would otherwise appear to have as many later revisions as it has such requests.
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_that_change_no_key_do_not_raise_the_revision() {
+    let mut cluster = Cluster::start(&[Release::V3_4_34]);
+    let etcd = client(&cluster.nodes[0]);
+    let last = etcd.put(b"key", b"value", None, D).await.unwrap();
+    for _ in 0..20 {
+        etcd.delete(Keys::One(b"missing"), D).await.unwrap();
+    }
+    drop(etcd);
+    cluster.nodes[0].signal(Signal::SIGTERM);
+    cluster.nodes[0].await_end();
+
+    let dir = DataDir::new(&cluster.nodes[0].data).unwrap();
+    let wal = dir.inspect(&[Probe::Log]).unwrap().log.unwrap();
+    assert_eq!(wal.pending.revisions, 20);
+
+    let last = druid_etcd_format::Revision::new(last).unwrap();
+    assert_eq!(newest(&dir), OnDemand::Found(last.get()));
+    assert_eq!(dir.rebuilt().unwrap(), OnDemand::Found(last));
+    assert_eq!(dir.reaches(last.next()).unwrap(), Some(false));
+}
+
 #[tokio::test]
 async fn torn_and_corrupt_wals_are_classified_as_by_etcd() {
     let mut cluster = Cluster::start(&[Release::V3_5_27]);

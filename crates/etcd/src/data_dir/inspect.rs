@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use druid_backup_core::history::{Fingerprint, of_database};
+use druid_backup_core::history::of_database;
 use druid_common::files::read_at::FileAt;
 use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::{Reader, WalkError};
@@ -18,7 +18,8 @@ use druid_etcd_format::data_dir::wal_read::{
     End, Overview, Pending, SegmentName, Segments, Tail, WalError, begun, overview, owner, tail,
 };
 use druid_etcd_format::mvcc::bucket;
-use druid_sidecar_core::continuity::{LocalHistory, pending};
+use druid_sidecar_core::continuity::LocalHistory;
+use druid_sidecar_core::continuity::pending::{self, Prediction};
 use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe};
 use druid_upgrade::etcd::member::MemberId;
 use nix::fcntl::FlockArg;
@@ -91,11 +92,22 @@ impl DataDir {
             Err(DataDirError::Locked { .. }) => return seen(LocalData::Locked),
             Err(error) => return Err(error),
         };
-        match self.inspect_files(probes) {
-            Ok(inspection) => Ok(inspection),
-            Err(ReadFailure::Broken(why)) => seen(LocalData::Broken(why)),
-            Err(ReadFailure::Failed(error)) => Err(error),
+        let mut inspection = match self.inspect_files(probes) {
+            Ok(inspection) => inspection,
+            Err(ReadFailure::Broken(why)) => return seen(LocalData::Broken(why)),
+            Err(ReadFailure::Failed(error)) => return Err(error),
+        };
+
+        // Only this probe compares the revision with a backup, so a validation alone saves the work.
+        if probes.contains(&Probe::Log)
+            && let LocalData::Readable {
+                log: OnDemand::Found(reached),
+                ..
+            } = &mut inspection.data
+        {
+            *reached = self.tighten(*reached)?;
         }
+        Ok(inspection)
     }
 
     fn inspect_files(&self, probes: &[Probe]) -> Result<Inspection, ReadFailure> {
@@ -198,7 +210,7 @@ impl DataDir {
                 fingerprint: file.and_then(|it| of_database(it, database).unwrap_or_default()),
                 reached,
                 pending: if reached > database {
-                    self.pending_revision()?
+                    self.predict_wal()?.last_revision
                 } else {
                     None
                 },
@@ -207,8 +219,22 @@ impl DataDir {
         })
     }
 
-    /// Returns the last revision that is only in the WAL.
-    fn pending_revision(&self) -> Result<Option<Fingerprint>, ReadFailure> {
+    /// Lowers an upper bound on the revision by the requests in the WAL that certainly change no key. Without a
+    /// prediction, the bound stands.
+    pub(super) fn tighten(&self, upper_bound: Revision) -> Result<Revision, DataDirError> {
+        let tightened = unless_corrupt(|| {
+            // The prediction reads the entire database, so it is skipped if no request is pending.
+            let database = self.database_revision()?;
+            if database >= upper_bound {
+                return Ok(database);
+            }
+            Ok(self.predict_wal()?.tighten(upper_bound).max(database))
+        })?;
+        Ok(tightened.unwrap_or(upper_bound))
+    }
+
+    /// Predicts the effect of the requests that are only in the WAL.
+    fn predict_wal(&self) -> Result<Prediction, ReadFailure> {
         let read = |path: &Path| {
             read_database(path, Depth::LastRow).map(|it| it.unwrap_or_else(Database::none))
         };
@@ -224,7 +250,7 @@ impl DataDir {
         }
         let database = read(&path)?;
         let entries = self.entries_after(database.applied)?;
-        pending::last_revision(open_database(&path)?, database.revision, &entries.writes())
+        pending::predict(open_database(&path)?, database.revision, &entries.writes())
             .map_err(|error| ReadFailure::Broken(error.to_string()))
     }
 
@@ -234,6 +260,7 @@ impl DataDir {
             if self.database_revision()? >= revision {
                 return Ok(Some(true));
             }
+
             let LocalData::Readable {
                 log: OnDemand::Found(reached),
                 ..
@@ -241,7 +268,9 @@ impl DataDir {
             else {
                 return Ok(None);
             };
-            Ok(Some(reached >= revision))
+            Ok(Some(
+                reached >= revision && self.tighten(reached)? >= revision,
+            ))
         });
         Ok(found?.flatten())
     }

@@ -40,7 +40,7 @@ impl DataDir {
     /// Returns the revision that a rebuild would reach.
     pub fn rebuilt(&self) -> Result<OnDemand<Revision>, DataDirError> {
         match self.salvage() {
-            Ok(rebuilt) => Ok(OnDemand::Found(rebuilt.revision)),
+            Ok(rebuilt) => Ok(OnDemand::Found(self.tighten(rebuilt.revision)?)),
             Err(RebuildError::DataDir(error)) => Err(error),
             Err(why) => Ok(OnDemand::Broken(why.to_string())),
         }

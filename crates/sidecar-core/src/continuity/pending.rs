@@ -23,12 +23,32 @@ use proto::{
 /// Limits the recursion into nested transactions.
 const MAX_DEPTH: u8 = 64;
 
-/// Applies `requests` to a database at `revision`. Returns `None` if they change no key.
-pub fn last_revision<S: ReadAt>(
+/// The predicted effect of the requests that a database has not applied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Prediction {
+    /// `None` if the requests change no key.
+    pub last_revision: Option<Fingerprint>,
+    /// The number of requests before the first that changes a key. These certainly create no revision, because their
+    /// outcome depends on no write that etcd could have rejected.
+    pub leading_no_ops: u32,
+}
+
+impl Prediction {
+    /// Lowers an upper bound that has counted one revision for each request. The result is still an upper bound.
+    ///
+    /// etcd 3.4 stores its applied index only with a write, so the requests since the last write can be many, even after a
+    /// clean shutdown.
+    pub fn tighten(self, upper_bound: Revision) -> Revision {
+        Revision::new(upper_bound.get() - i64::from(self.leading_no_ops)).unwrap_or(upper_bound)
+    }
+}
+
+/// Applies `requests` to a database at `revision`.
+pub fn predict<S: ReadAt>(
     database: Option<S>,
     mut revision: Revision,
     requests: &[&[u8]],
-) -> Result<Option<Fingerprint>, WalkError<S::Error, WireError>> {
+) -> Result<Prediction, WalkError<S::Error, WireError>> {
     let mut used = UsedKeys::default();
     let requests = requests
         .iter()
@@ -41,7 +61,7 @@ pub fn last_revision<S: ReadAt>(
         None => Keys::new(),
     };
 
-    let mut last = None;
+    let mut prediction = Prediction::default();
     for request in &requests {
         let mut events = LastRevision::default();
         for write in request.writes(&keys) {
@@ -51,10 +71,12 @@ pub fn last_revision<S: ReadAt>(
         // A request that changes no key creates no revision.
         if let Some(created) = events.fingerprint() {
             revision = created.revision;
-            last = Some(created);
+            prediction.last_revision = Some(created);
+        } else if prediction.last_revision.is_none() {
+            prediction.leading_no_ops = prediction.leading_no_ops.saturating_add(1);
         }
     }
-    Ok(last)
+    Ok(prediction)
 }
 
 type Keys = BTreeMap<Vec<u8>, KeyState>;

@@ -110,8 +110,8 @@ pub enum LocalData {
     Readable {
         /// The latest revision in the database.
         database: Revision,
-        /// An upper bound on the revision after etcd has applied the WAL. Every unapplied entry that can write counts as one
-        /// revision, even a transaction that will fail.
+        /// An upper bound on the revision after etcd has applied the WAL. From the first unapplied write on, every request
+        /// counts as one revision, even a transaction that will fail.
         log: OnDemand<Revision>,
         /// The result of validating every database page and the entire WAL.
         deep: OnDemand<()>,
