@@ -507,6 +507,7 @@ fn threat_model_lists_every_route() {
             Listener::StartEtcd => "`start-etcd`",
             Listener::Operator => "Operator",
             Listener::Webhook => "Webhook",
+            Listener::Snapshot => "`druid snapshot`",
         };
         let requires = match route.access {
             Access::Anyone => "Nothing",

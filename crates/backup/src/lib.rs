@@ -19,6 +19,8 @@ pub mod collect;
 pub mod commands;
 pub mod full;
 pub mod meter;
+#[cfg(feature = "full")]
+pub mod metrics;
 pub mod restore;
 #[cfg(feature = "full")]
 pub mod snapshot_args;

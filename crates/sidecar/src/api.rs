@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_backup::metrics::{CONTENT_TYPE as METRICS_CONTENT_TYPE, SharedMetrics};
 use druid_backup::restore::replaced;
 use druid_backup_core::snapshotter::Denial;
 use druid_common::web::serve::{self, ServerResponse, Service};
@@ -31,7 +32,6 @@ use super::data::{DataError, DataVolume};
 use super::delegate::{self, Delegate};
 use super::initialization::{Initialization, StartRequest};
 use super::leadership::{Leadership, Refresh, stays_unknown};
-use super::metrics::SharedMetrics;
 use super::mounted_config::{MountedError, Source};
 use super::seed::Seed;
 use super::seed::wal_replay::IsolationError;
@@ -45,7 +45,6 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 const SILENT_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Prometheus's default scrape timeout.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
-const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 #[derive(Debug, Error)]
 enum RenderError {
@@ -371,15 +370,11 @@ impl Api {
             let (rpo, limit) = snapshots.rpo();
             let health = snapshots.health();
             self.metrics.with(|it| {
-                it.set(Gauge::Healthy, if health.is_backed_up { 1.0 } else { 0.0 });
+                health.record(it);
                 it.set(Gauge::RpoLimit, limit.as_secs_f64());
                 match rpo {
                     Some(age) => it.set(Gauge::Rpo, age.as_secs_f64()),
                     None => it.omit(Gauge::Rpo),
-                }
-                match health.age_seconds {
-                    Some(age) => it.set(Gauge::CoveredAge, age),
-                    None => it.omit(Gauge::CoveredAge),
                 }
             });
         }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_backup::collect::Collector;
+use druid_backup::metrics;
 use druid_backup::snapshot_args::{SnapshotArgsError, parts_of};
 use druid_backup::snapshots::{SnapshotterOptions, start};
 use druid_backup_core::retention::Policy;
@@ -30,7 +31,6 @@ use super::bootstrap::Bootstrap;
 use super::private_dir::{CreateDirError, create_private_dir};
 use super::restorer::Restorer;
 use super::secondary::{self, Secondary};
-use super::snapshot_metrics;
 use super::snapshots::{self, Deadlines, MemberSnapshots};
 use super::verifier::Verifier;
 
@@ -104,7 +104,7 @@ pub(super) fn services(
     let rpo = rpo_limit(&options);
     let (handle, task) = start(options, etcd, store);
     tasks.spawn(snapshots::follow(handle.clone(), shared.leadership.clone()));
-    tasks.spawn(snapshot_metrics::count(
+    tasks.spawn(metrics::snapshots::count(
         shared.metrics.clone(),
         handle.notices(),
         handle.state(),

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use druid_backup::metrics::SharedMetrics;
 use druid_common::clock;
 use druid_common::files::volume::VolumeSpace;
 use druid_common::schedule::Cron;
@@ -29,7 +30,6 @@ use tokio::sync::watch;
 use super::clients::{Clients, ClientsError};
 use super::delegate::Delegate;
 use super::leadership::Leadership;
-use super::metrics::SharedMetrics;
 
 pub(super) use request::OperatorRequests;
 

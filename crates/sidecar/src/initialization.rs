@@ -25,6 +25,7 @@ mod store_probes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use druid_backup::metrics::SharedMetrics;
 use druid_common::clock;
 use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::handshake::Status;
@@ -41,7 +42,6 @@ use super::data::{DataError, DataVolume};
 use super::delegate::Delegate;
 use super::leases::{Leases, Names};
 use super::members::Members;
-use super::metrics::SharedMetrics;
 use super::mounted_config::{MemberConfig, Source};
 use super::seed::Seed;
 pub(crate) use error::{InitError, RestoreFailure};

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use druid_backup::metrics::SharedMetrics;
 use druid_etcd::{Kind, MemberStatus};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::metrics::{Counter, Failure, Gauge, Work};
@@ -12,7 +13,6 @@ use tokio::sync::watch;
 use super::clients::Clients;
 use super::initialization::Initialization;
 use super::leadership::{Leadership, Refresh, RefreshRequests};
-use super::metrics::SharedMetrics;
 use super::snapshots::MemberSnapshots;
 
 #[derive(Debug)]

@@ -16,6 +16,7 @@ mod backups;
 mod blocking;
 mod bootstrap;
 mod clients;
+mod cluster_size;
 mod command_line;
 pub mod compact;
 mod data;
@@ -30,7 +31,6 @@ mod leadership;
 pub(crate) mod leases;
 mod maintenance;
 mod members;
-mod metrics;
 mod mounted_config;
 pub mod old_data;
 mod out_of_service;
@@ -43,7 +43,6 @@ mod secondary;
 mod seed;
 mod shutdown;
 mod snapshot_error;
-mod snapshot_metrics;
 mod snapshots;
 pub mod start_etcd;
 mod verifier;
@@ -53,6 +52,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_backup::metrics::SharedMetrics;
 use druid_common::web::serve;
 use druid_common::web::serve::certificate_error::CertificateError;
 use druid_common::web::serve::tls::Certificates;
@@ -81,7 +81,6 @@ use leader_watch::LeaderWatch;
 use leadership::{Leadership, Refresh};
 use leases::Leases;
 use members::Members;
-use metrics::SharedMetrics;
 use mounted_config::{MountedError, Source};
 use snapshots::MemberSnapshots;
 
@@ -382,7 +381,7 @@ impl Shared {
             min_uptime: defragment::MIN_UPTIME,
         };
         tasks.spawn(defragmenter.run(self.leadership.clone()));
-        tasks.spawn(metrics::track_cluster_size(
+        tasks.spawn(cluster_size::track_cluster_size(
             self.metrics.clone(),
             clients(),
             &self.source,

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use druid_backup::metrics::health::BackupHealth;
 use druid_backup::snapshots::{Leadership as SnapshotterLeadership, Leases, SnapshotterHandle};
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::Layout;
@@ -34,18 +35,6 @@ pub(crate) struct Deadlines {
     pub(crate) quick: Duration,
     /// The age of an unstored write above which the backups are late.
     pub(crate) rpo: SignedDuration,
-}
-
-/// Whether the backups are up to date.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct BackupHealth {
-    pub(crate) is_healthy: bool,
-    /// Whether writes reach the store. They also do during a conflict with another history.
-    pub(crate) is_backed_up: bool,
-    /// A human-readable description.
-    pub(crate) message: String,
-    /// The age of the latest state that is backed up, in seconds.
-    pub(crate) age_seconds: Option<f64>,
 }
 
 /// The snapshotter, which is active while this member is the leader.
@@ -181,22 +170,7 @@ impl MemberSnapshots {
     }
 
     pub(crate) fn health(&self) -> BackupHealth {
-        if self.state.has_changed().is_err() {
-            return BackupHealth {
-                is_healthy: false,
-                is_backed_up: false,
-                message: "snapshots have stopped because the sidecar is shutting down".to_owned(),
-                age_seconds: None,
-            };
-        }
-        let state = self.state.borrow();
-        let as_of = if state.active { state.as_of } else { None };
-        BackupHealth {
-            is_healthy: state.health.is_healthy(),
-            is_backed_up: state.health.is_healthy() || matches!(state.health, Health::Diverged(_)),
-            message: state.health.to_string(),
-            age_seconds: as_of.map(|it| age(it, clock::now())),
-        }
+        BackupHealth::from_state(&self.state)
     }
 
     /// Returns the revision up to which snapshots were uploaded.
@@ -257,12 +231,6 @@ impl MemberSnapshots {
             tracing::error!(%why, "the backup is incomplete at shutdown");
         }
     }
-}
-
-fn age(as_of: Timestamp, now: Timestamp) -> f64 {
-    now.duration_since(as_of)
-        .max(SignedDuration::ZERO)
-        .as_secs_f64()
 }
 
 /// Forwards leadership changes to the snapshotter until the channel closes.

@@ -17,6 +17,8 @@ pub enum Listener {
     /// The operator's probes and metrics.
     Operator,
     Webhook,
+    /// `druid snapshot --metrics-address`.
+    Snapshot,
 }
 
 /// Who may call a route.
@@ -79,7 +81,7 @@ const fn route(
 #[rustfmt::skip]
 pub const ROUTES: &[Route] = {
     use Access::{Anyone, Authenticated, AuthenticatedOrLeaseReader, AuthenticatedOrPod, CertificateOrPod};
-    use Listener::{Operator, Sidecar, StartEtcd, Webhook};
+    use Listener::{Operator, Sidecar, Snapshot, StartEtcd, Webhook};
     &[
         route(Sidecar, "/healthz", Anyone, "Reports whether the member is the leader"),
         route(Sidecar, "/metrics", Anyone, "Returns the sidecar's metrics"),
@@ -109,6 +111,7 @@ pub const ROUTES: &[Route] = {
         route(Operator, "/readyz", Anyone, "Reports whether the operator is ready"),
         route(Operator, "/metrics", Anyone, "Returns the operator's metrics, with the names of all Etcds"),
         route(Webhook, "/webhooks/etcdcomponents", Anyone, "Evaluates an admission request, and changes nothing"),
+        route(Snapshot, "/metrics", Anyone, "Returns the backup metrics, only with `--metrics-address`"),
     ]
 };
 

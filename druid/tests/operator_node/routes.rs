@@ -34,7 +34,7 @@ fn a_caller_without_a_certificate_reaches_only_the_open_routes() {
         let port = match route.listener {
             Listener::Sidecar => 8080,
             Listener::StartEtcd => 9095,
-            Listener::Operator | Listener::Webhook => continue,
+            Listener::Operator | Listener::Webhook | Listener::Snapshot => continue,
         };
         let status = post(port, route.path, "");
         assert_ne!(status, "404", "{route:?} has no handler");

@@ -135,3 +135,25 @@ fn another_history_in_the_store_is_a_warning() {
         fs::remove_dir_all(live.store()).unwrap();
     }
 }
+
+#[test]
+fn metrics_show_when_the_backups_stop() {
+    let mut live = empty(1);
+    let port = test_support::etcd::free_ports(1)[0];
+    let address = format!("--metrics-address=127.0.0.1:{port}");
+    let _running = live.running(&[&address, "--delta-snapshot-period=1s"]);
+    let expect_sample = |sample: &str| {
+        until(sample, || {
+            test_support::etcd::http_get(&format!("http://127.0.0.1:{port}"), "/metrics")
+                .is_some_and(|text| text.lines().any(|line| line == sample))
+        });
+    };
+
+    expect_sample(r#"etcdbr_snapshot_latest_revision{kind="Full"} 1"#);
+    expect_sample("druid_backup_healthy 1");
+    let second = live.snapshot(&[&address]).output().unwrap();
+    assert!(stderr(&second).contains("specify another --metrics-address"));
+
+    live.etcd.nodes[0].kill();
+    expect_sample("druid_backup_healthy 0");
+}

@@ -2,11 +2,13 @@
 
 mod continuous;
 mod endpoints;
+mod metrics;
 mod mode;
 mod once;
 mod pipe;
 
 use std::io::{self, IsTerminal as _};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -77,6 +79,9 @@ pub struct Args {
     login: LoginArgs,
     #[command(flatten)]
     snapshots: SnapshotArgs,
+    /// Address on which Prometheus metrics are served at /metrics, such as 127.0.0.1:2390. Default: none.
+    #[arg(long, value_name = "IP:PORT", conflicts_with = "once")]
+    metrics_address: Option<SocketAddr>,
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
@@ -126,6 +131,11 @@ enum Error {
     },
     #[error("cannot install signal handlers: {0}")]
     Signals(io::Error),
+    #[error("cannot listen on {address}: {source}; specify another --metrics-address")]
+    Listen {
+        address: SocketAddr,
+        source: io::Error,
+    },
     #[error("the snapshotter terminated unexpectedly: {0}")]
     Died(#[from] tokio::task::JoinError),
 }

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_etcd::Client;
+use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use super::endpoints::first_with_quorum;
-use super::{Args, Error, stop};
+use super::{Args, Error, metrics, stop};
 use crate::snapshots::{self, Leadership};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,7 +35,14 @@ pub(super) async fn run(args: &Args, clients: Vec<Client>) -> Result<(), Error> 
     }
     let etcd = Arc::new(move || selected.borrow().clone());
     let (handle, mut task) = snapshots::start(options, etcd, location.store);
+    if let Some(address) = args.metrics_address {
+        let listener = TcpListener::bind(address)
+            .await
+            .map_err(|source| Error::Listen { address, source })?;
+        metrics::start(listener, &handle);
+    }
     handle.set_leadership(Leadership::Leader).await;
+
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use druid_backup::collect::{CollectedKind, CollectionSummary};
-use druid_backup::snapshots::Notice;
 use druid_backup_core::listing::Object;
 use druid_backup_core::names;
 use druid_backup_core::snapshotter::{Health, SnapshotterState};
@@ -11,10 +9,12 @@ use druid_sidecar_core::metrics::{Counter, Failure, Gauge, Kind, Metrics, Work};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
-use super::metrics::SharedMetrics;
+use super::SharedMetrics;
+use crate::collect::{CollectedKind, CollectionSummary};
+use crate::snapshots::Notice;
 
 /// Updates the metrics until the snapshotter stops.
-pub(crate) async fn count(
+pub async fn count(
     metrics: SharedMetrics,
     mut notices: broadcast::Receiver<Notice>,
     mut state: watch::Receiver<SnapshotterState>,

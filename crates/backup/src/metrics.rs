@@ -1,18 +1,19 @@
-//! The sidecar's shared metrics, including the process and network statistics from `/proc`.
+//! The metrics of the sidecar and of `druid snapshot`, including the process and network statistics from `/proc`.
+
+pub mod health;
+pub mod snapshots;
 
 use std::fs;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
-use druid_sidecar_core::metrics::{Counter, Gauge, Metrics, Process};
+use druid_sidecar_core::metrics::{Counter, Metrics, Process};
 use jiff::Timestamp;
 
-use super::clients::Clients;
-use super::mounted_config::Source;
+pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct SharedMetrics {
+pub struct SharedMetrics {
     metrics: Arc<Mutex<Metrics>>,
     started: Timestamp,
 }
@@ -22,19 +23,19 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 impl SharedMetrics {
     /// Creates zeroed metrics for the given member endpoints.
-    pub(crate) fn new<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> Self {
+    pub fn new<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> Self {
         Self {
             metrics: Arc::new(Mutex::new(Metrics::new(endpoints))),
             started: druid_common::clock::now(),
         }
     }
 
-    pub(crate) fn with(&self, count: impl FnOnce(&mut Metrics)) {
+    pub fn with(&self, count: impl FnOnce(&mut Metrics)) {
         count(&mut self.metrics.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
     /// Renders the current values.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let network = network(&fs::read_to_string("/proc/self/net/dev").unwrap_or_default());
         let mut metrics = self.metrics.lock().unwrap_or_else(PoisonError::into_inner);
         metrics.set_counter(Counter::Received, network.0);
@@ -50,31 +51,6 @@ impl SharedMetrics {
             resident_bytes: resident_bytes(&memory).unwrap_or(0),
             open_files: fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64),
             started: self.started.as_duration().as_secs_f64(),
-        }
-    }
-}
-
-/// Sets `etcdbr_cluster_size` from the mounted configuration at once. The returned task then follows the
-/// local member's member list, and keeps the last value while the member does not respond.
-pub(super) fn track_cluster_size(
-    metrics: SharedMetrics,
-    clients: Arc<Clients>,
-    source: &Source,
-    period: Duration,
-) -> impl Future<Output = ()> + use<> {
-    let set = move |members: usize| {
-        let members = u32::try_from(members).unwrap_or(u32::MAX);
-        metrics.with(|it| it.set(Gauge::ClusterSize, f64::from(members)));
-    };
-    if let Ok(config) = source.member_config() {
-        set(config.file.others(&config.name, None).len() + 1);
-    }
-    async move {
-        loop {
-            tokio::time::sleep(period).await;
-            if let Ok(members) = clients.local().member_list(period).await {
-                set(members.len());
-            }
         }
     }
 }
