@@ -23,6 +23,8 @@ pub(super) struct Report {
     restored_revision: i64,
     /// The raft index at which etcd starts.
     raft_index: u64,
+    /// The members of the new cluster, as `NAME=PEER_URL` pairs.
+    initial_cluster: String,
     timeline: Option<TimelineId>,
     /// When the restored revision was backed up.
     before: Option<Timestamp>,
@@ -120,6 +122,7 @@ impl Report {
             revision: report.revision.get(),
             restored_revision: point.revision.get(),
             raft_index: replayed.raft_index,
+            initial_cluster: args.initial_cluster.clone(),
             timeline: is_store.then_some(point.timeline),
             before: point.before.filter(|_| is_store),
             after: point.after.filter(|_| is_store),
@@ -197,6 +200,10 @@ impl Report {
             text.add(format_args!("  Timeline:              {timeline}"));
         }
         text.add(format_args!("  Raft index:            {}", self.raft_index));
+        text.add(format_args!(
+            "  Members:               {}",
+            self.initial_cluster
+        ));
         if let Some(before) = self.before {
             text.add(format_args!(
                 "  Last restored change:  backed up at {before}"
