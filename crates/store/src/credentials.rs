@@ -172,6 +172,15 @@ impl Fields {
             return Self::directory(variable, path);
         }
         let text = slurp(&variable, &path)?;
+        if let Some(values) = secret_manifest::fields(&text) {
+            return Ok(Self {
+                variable,
+                path,
+                in_one_file: true,
+                values,
+            });
+        }
+
         // Provider CLIs use `NAME=VALUE` lines, optionally in a `[default]` section.
         let is_json = text.trim_start().starts_with('{') || !text.contains('=');
         let lines = if is_json {
@@ -380,6 +389,7 @@ mod accounts;
 mod endpoint;
 mod oss_account;
 mod sdk_defaults;
+mod secret_manifest;
 
 pub(crate) use accounts::{
     AbsAccount, AbsLogin, GcsAccount, GcsLogin, IdOrName, S3Account, S3Login, SseKey, SwiftAccount,

@@ -646,3 +646,26 @@ fn keystone_url_version_is_optional() {
         assert_eq!(found, password);
     }
 }
+
+#[test]
+fn saved_secret_manifest_is_decoded() {
+    let read = |manifest: &str| {
+        let dir = directory(&[("secret", manifest)]);
+        S3Account::s3(&env(&[(AWS, &dir.path().join("secret"))]), StoreRole::Main)
+    };
+    let yaml = "apiVersion: v1\nkind: Secret\nmetadata: {name: s3}\n\
+        data:\n  region: ZXU=\n  accessKeyID: aWQ=\nstringData:\n  secretAccessKey: secret\n";
+    let json = r#"{"kind": "Secret", "data": {"region": "ZXU=", "accessKeyID": "aWQ=", "secretAccessKey": "c2VjcmV0"}}"#;
+
+    let from_yaml = read(yaml).unwrap();
+    assert_eq!(from_yaml.region, "eu");
+    assert_eq!(from_yaml.login, read(json).unwrap().login);
+
+    let error = read(&json.replace("c2VjcmV0", "plain!"))
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.ends_with("secretAccessKey cannot be read: the value is not base64-encoded text"),
+        "{error}"
+    );
+}
