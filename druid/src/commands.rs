@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{Args as _, CommandFactory as _, Parser, Subcommand};
+use clap::{Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use druid_backup::commands::{self, warnings};
 use druid_common::exit::USAGE;
 use druid_common::exit::fail;
@@ -20,7 +20,7 @@ use druid_sidecar::{self as sidecar, compact, old_data};
 use druid_sidecar_core::argv::{Ignored, remove_ignored};
 use druid_upgrade_engine::preflight;
 
-use crate::memory;
+use crate::{help, memory};
 
 // As in etcdbrctl, the last occurrence of a repeated flag wins, so users can append overrides to a command line.
 /// Run, back up and upgrade etcd clusters, safely.
@@ -62,6 +62,7 @@ enum Command {
     OldData(old_data::Args),
     Crds(crds::Args),
     Kubectl(Box<kubectl::Args>),
+    Version(kubectl::VersionArgs),
     /// Print a shell completion script for `druid`.
     ///
     /// To enable completion for `kubectl druid`, link this binary into your PATH as kubectl_complete-druid.
@@ -138,6 +139,10 @@ fn dispatch(command: Command, ignored: Vec<String>) -> ExitCode {
         Command::Crds(args) => crds::run(&args),
         Command::Operator(args) => on(operator::run(*args)),
         Command::Kubectl(args) => on(kubectl::run(*args)),
+        Command::Version(args) => {
+            kubectl::print_version(&args);
+            ExitCode::SUCCESS
+        }
         Command::Load(args) => on(load::command::run(args)),
         Command::Bulk(args) => on(bulk::run(args)),
         Command::Server(args) => on(sidecar::run(*args, ignored)),
@@ -182,7 +187,10 @@ fn parse(line: Vec<OsString>) -> Result<Command, clap::Error> {
                 LongCommand::StartEtcd(args) => Command::StartEtcd(args),
             })
         }
-        Some(_) | None => Ok(Cli::try_parse_from(line)?.command),
+        Some(_) | None => {
+            let matches = help::arrange(Cli::command()).try_get_matches_from(line)?;
+            Ok(Cli::from_arg_matches(&matches)?.command)
+        }
     }
 }
 
@@ -245,6 +253,27 @@ mod tests {
     #[test]
     fn no_flags_clash() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn read_only_commands_hide_the_upload_flags_and_still_accept_them() {
+        let run = |line: &str| parse(line.split(' ').map(OsString::from).collect());
+        let help = |name| {
+            run(&format!("druid {name} --help"))
+                .unwrap_err()
+                .to_string()
+        };
+
+        for name in ["inspect", "verify", "restore", "history", "objects"] {
+            assert!(!help(name).contains("upload"), "{name}");
+            assert!(
+                run(&format!(
+                    "druid {name} store --max-parallel-chunk-uploads=1"
+                ))
+                .is_ok()
+            );
+        }
+        assert!(help("snapshot").contains("--max-parallel-chunk-uploads"));
     }
 
     #[test]

@@ -5,6 +5,8 @@
 #[cfg_attr(not(feature = "full"), path = "rehearsal_commands.rs")]
 mod commands;
 #[cfg(feature = "full")]
+mod help;
+#[cfg(feature = "full")]
 mod memory;
 
 use std::path::Path;

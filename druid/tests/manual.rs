@@ -153,7 +153,7 @@ fn unknown(written: &str, commands: &BTreeMap<String, String>) -> Option<String>
     let help = &commands[&name];
     // A command with subcommands takes no positional arguments.
     let verb = words.peek().filter(|it| !it.starts_with('-'));
-    if let Some(verb) = verb.filter(|_| help.contains("\nCommands:\n")) {
+    if let Some(verb) = verb.filter(|_| help.contains("Commands:\n")) {
         return Some(format!("{name} has no command {verb}: {written}"));
     }
     let flags = words.filter(|it| it.starts_with("--"));

@@ -79,10 +79,10 @@ fn help(words: &[String]) -> String {
         .collect()
 }
 
-/// Returns the subcommands that a help text lists.
+/// Returns the subcommands that a help text lists, in one or several groups.
 fn commands(help: &str) -> Vec<String> {
-    let list = help.lines().skip_while(|it| *it != "Commands:").skip(1);
-    let list = list.take_while(|it| !it.is_empty());
+    let groups = help.split("Commands:\n").skip(1);
+    let list = groups.flat_map(|group| group.lines().take_while(|line| !line.is_empty()));
     let names = list.filter_map(|line| {
         let line = line.strip_prefix("  ").filter(|it| !it.starts_with(' '))?;
         line.split(' ').next().map(str::to_owned)

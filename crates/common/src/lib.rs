@@ -11,6 +11,7 @@ pub mod exit;
 #[cfg(feature = "full")]
 pub mod expiry;
 pub mod files;
+pub mod help;
 #[cfg(feature = "full")]
 pub mod kubeconfig;
 #[cfg(feature = "full")]

@@ -310,9 +310,9 @@ pub(super) struct ListResourcesArgs {
     pub(super) output: RawFormat,
 }
 
-/// Print the plugin's version. Does not contact the cluster.
+/// Print the version of this binary.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct VersionArgs {
+pub struct VersionArgs {
     /// Print only the version number.
     #[arg(long)]
     pub(super) short: bool,

@@ -48,11 +48,12 @@ use std::time::Duration;
 use clap::{CommandFactory as _, Parser};
 
 use crate::logic::{ChangeRequest, Scope, Targets};
-pub use args::Args;
+pub use args::{Args, VersionArgs};
 use args::{Command, ProtectionCommand, ReconciliationCommand, UpgradeCommand};
 use complete::Choices;
 use connect::Connection;
 use error::KubectlError;
+pub use version::print_version;
 
 /// The binary name that kubectl runs for `kubectl druid`.
 const PLUGIN: &str = "kubectl-druid";
@@ -136,7 +137,7 @@ pub async fn run(args: Args) -> ExitCode {
 
 async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
     if let Command::Version(version) = &args.command {
-        version::run(version);
+        print_version(version);
         return Ok(ExitCode::SUCCESS);
     }
     let cluster = args.connection.open().await?;

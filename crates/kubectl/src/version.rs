@@ -1,4 +1,4 @@
-//! `kubectl druid version`.
+//! `druid version` and `kubectl druid version`.
 
 use std::env::consts::{ARCH, OS};
 
@@ -6,7 +6,7 @@ use super::args::VersionArgs;
 use super::output::show;
 use crate::logic::Build;
 
-pub(super) fn run(args: &VersionArgs) {
+pub fn print_version(args: &VersionArgs) {
     let build = Build::new(env!("CARGO_PKG_VERSION"), format!("{OS}/{ARCH}"));
     show(&build, args.output, || build.text(args.short));
 }

@@ -140,6 +140,22 @@ impl StoreSelection {
     }
 }
 
+/// Hides the flags for uploads in a command that only reads. It still accepts them, as etcdbrctl does.
+pub fn hide_upload_flags(command: clap::Command) -> clap::Command {
+    const UPLOAD_FLAGS: [&str; 5] = [
+        "encryption-recipient",
+        "max-parallel-chunk-uploads",
+        "min-chunk-size",
+        "snapstore-temp-directory",
+        "store-sse-kms-key-id",
+    ];
+
+    command.mut_args(|arg| match arg.get_long() {
+        Some(name) if UPLOAD_FLAGS.contains(&name) => arg.hide(true),
+        Some(_) | None => arg,
+    })
+}
+
 /// Returns the local path, if the flags name one that is not a directory.
 pub(super) fn file_path(flags: &StoreFlags) -> Option<&Path> {
     let path = Path::new(&flags.container);
