@@ -33,6 +33,8 @@ pub(crate) struct Failing {
     pub(crate) denies_records: bool,
     /// Whether all snapshots are archived.
     pub(crate) archives: Arc<AtomicBool>,
+    /// The first listing omits the keys that contain this string, as if they were uploaded right after it.
+    pub(crate) listed_late: Option<&'static str>,
     /// Overrides the result of the access probes.
     pub(crate) access: Option<Access>,
 }
@@ -46,6 +48,7 @@ impl Failing {
             deletions: Arc::default(),
             pages: Arc::default(),
             immutable: None,
+            listed_late: None,
             access: None,
             archives: Arc::default(),
             excluded: Some(Vec::new()),
@@ -60,6 +63,11 @@ impl Store for Failing {
     fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
         Box::pin(async move {
             let mut listed = self.inner.list(prefix).await?;
+            if let Some(late) = self.listed_late
+                && self.pages.load(Ordering::SeqCst) == 0
+            {
+                listed.retain(|object| !object.key.contains(late));
+            }
             self.pages
                 .fetch_add(listed.len() / 1000 + 1, Ordering::SeqCst);
             for object in &mut listed {
