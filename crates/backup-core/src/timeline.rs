@@ -13,8 +13,8 @@
 //! 2. A cluster writes to an existing timeline only with evidence that it continues that history. Any other cluster
 //!    starts a new timeline: see [`super::writer::locate`].
 //! 3. Stores have no locks, so two copies of one cluster can both pass that check, and share a timeline until an
-//!    [audit](super::writer::audit) separates them. An audit precedes the snapshotter's full snapshots and garbage
-//!    collections, which are the steps that supersede or delete data.
+//!    [audit](super::writer::audit) separates them. An audit precedes every garbage collection and every full snapshot of a
+//!    cluster with quorum, which are the steps that supersede or delete data.
 //!
 //! Starting a timeline deletes nothing. The snapshots of an abandoned timeline stay in place, because immutable buckets
 //! forbid moving them, until [retention](super::retention) expires them.

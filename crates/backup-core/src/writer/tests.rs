@@ -212,6 +212,30 @@ fn snapshot_of_a_lagging_survivor_hides_no_later_write() {
     assert_eq!(world.restored(FIRST), present);
 }
 
+#[test]
+fn cluster_leaves_a_disputed_timeline_without_a_comparison_or_an_audit() {
+    for has_quorum in [true, false] {
+        let mut world = backed_up();
+        world.clusters.push(world.clusters[0].clone());
+        for who in [0, 1] {
+            world.write(who, 1 + who);
+            world.back_up(who);
+        }
+        world.audit(1);
+        let shared = world.listing().on(FIRST);
+        assert!(shared.timelines().is_disputed(FIRST));
+
+        world.restart(0);
+        world.write(0, 8);
+        world.clusters[0].compacted = r(30);
+        world.clusters[0].has_quorum = has_quorum;
+        world.back_up(0);
+
+        assert_eq!(world.standing(0).reason, Reason::SecondWriter);
+        assert_eq!(world.listing().on(FIRST).snapshots(), shared.snapshots());
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Op {
     Write(usize),

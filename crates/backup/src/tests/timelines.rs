@@ -1,8 +1,10 @@
 //! Timelines and auth changes, with the snapshotter on real etcd.
 
 use druid_backup_core::timeline::{Conflict, Reason, TimelineId, TimelineStatus};
+use druid_store::location::Location;
 
 use super::*;
+use crate::snapshots::full_once;
 
 /// Waits until the snapshotter's timeline satisfies a condition.
 async fn standing(
@@ -190,4 +192,32 @@ async fn a_full_snapshot_restores_the_record_in_an_emptied_store() {
     put(&it.etcd, "key", "1").await;
     taken(it.handle.full(false, TIMEOUT).await);
     assert_eq!(it.listing().await.timeline().record, Some(record));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn single_full_snapshot_does_not_supersede_a_delta_that_arrives_during_its_survey() {
+    let first = Fixture::new(Release::V3_5_27, |_| {}).await;
+    first.based().await;
+    write(&first.etcd, &first.handle, "first", 2).await;
+    let (_, root, before) = first.stop().await;
+
+    let second = Cluster::start(&[Release::V3_5_27]);
+    let etcd = Client::new(second.nodes[0].client_url.parse().unwrap(), None).unwrap();
+    for _ in 0..5 {
+        put(&etcd, "second", "1").await;
+    }
+    let options = options(root.path());
+    let mut store = Failing::new(Arc::new(Local::new(root.path().join("store"))));
+    store.listed_late = Some("Incr-");
+    let location = Location {
+        store: Arc::new(store),
+        prefix: options.prefix.clone(),
+        address: "store".to_owned(),
+    };
+
+    let (_, standing) = full_once(&options, &etcd, &location, false).await.unwrap();
+
+    assert_eq!(standing.reason, Reason::SecondWriter);
+    let after = location.listing().await.unwrap().on(TimelineId::INITIAL);
+    assert_eq!(after.snapshots(), before.snapshots());
 }

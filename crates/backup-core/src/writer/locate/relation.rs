@@ -32,11 +32,26 @@ pub(super) fn classify(
     cluster: &Cluster,
     evidence: &Evidence,
 ) -> Result<Relation, Probe> {
-    let timelines = listing.timelines();
-    let timeline = listing.timeline();
-    if cluster.disputed == Some(timeline.id) {
+    let timeline = listing.timeline().id;
+    if cluster.disputed == Some(timeline) {
         return Ok(Relation::Shares);
     }
+
+    // A cluster that has left the timeline still has snapshots there, which the remaining cluster must not supersede.
+    let relation = compare_with_end(listing, cluster, evidence)?;
+    if matches!(relation, Relation::Continues(_)) && listing.timelines().is_disputed(timeline) {
+        return Ok(Relation::Shares);
+    }
+    Ok(relation)
+}
+
+fn compare_with_end(
+    listing: &Listing,
+    cluster: &Cluster,
+    evidence: &Evidence,
+) -> Result<Relation, Probe> {
+    let timelines = listing.timelines();
+    let timeline = listing.timeline();
 
     let Some(last) = timeline.last() else {
         return Ok(Relation::Differs);
@@ -66,12 +81,8 @@ pub(super) fn classify(
         None => History::Unknown,
     };
     Ok(match history {
-        History::Same if timelines.is_disputed(timeline.id) => Relation::Shares,
         History::Same if has_foreign_snapshot(listing, cluster, evidence)? => Relation::Shares,
         History::Same => Relation::Continues(history),
-        // The snapshotter leaves a disputed timeline in this case too. An unknown history requires a full snapshot first,
-        // and the audit before that snapshot returns `Verdict::Disputed`: see `Audit::check`. A single full snapshot that
-        // is taken without the snapshotter has no audit, and is stored on the disputed timeline.
         History::Unknown if is_recognized => Relation::Continues(history),
         History::Unknown => Relation::Unknown,
         History::Other => Relation::Differs,
