@@ -210,8 +210,8 @@ impl<'a> TimeSearch<'a> {
         let snapshots = self.listing.snapshots();
 
         // This is no proof: a snapshot compaction also gives an old revision a new date, even if etcd had later revisions
-        // by then. The name does not distinguish that from the snapshot of an idle cluster, whose restore must not be
-        // refused, so `TimeWarning` reports the doubt.
+        // by then. The store is the same whether or not etcd was idle until the compaction, and the restore of an idle
+        // cluster must not be refused, so `TimeWarning` reports the doubt.
         let appears_still_current = snapshots.iter().any(|snapshot| {
             snapshot.last_revision() == reached
                 && self.listing.date(snapshot).as_second() >= self.target.as_second()

@@ -8,8 +8,9 @@
 //! and the revisions before the first difference are then safe to restore.
 //!
 //! One mix goes undetected: the base is from one cluster, all deltas around it are from the other, and one of them ends
-//! exactly at the base. An ordinary chain has the same names, so detecting this would cost most restores another download
-//! and another scan of the base.
+//! exactly at the base. A delta records neither its cluster nor the state that it continues, so both clusters can write the
+//! same bytes for the revisions after the base. Comparing the base with the delta that ends there would not show which
+//! cluster wrote the next delta. It would refuse correct chains too, and cost most restores another download.
 
 use druid_etcd_format::Revision;
 

@@ -52,6 +52,25 @@ fn delta_of_another_history_does_not_extend_the_base() {
     assert_refused(&adjacent, "differ at revision 15");
 }
 
+/// The foreign delta that ends at the base is no evidence against the next delta: either cluster can have written that
+/// one, and the restore is correct if the cluster of the base has.
+#[test]
+fn delta_that_starts_after_the_base_does_not_identify_its_cluster() {
+    let own = History::puts(30);
+    let mut other = History::puts(30);
+    other.0[18] = put("k6", "another value at revision 20");
+    assert_ne!(own.delta(11, 20), other.delta(11, 20));
+    assert_eq!(own.delta(21, 30), other.delta(21, 30));
+
+    let fixture = Fixture::new();
+    fixture
+        .delta(&other, 11, 20, 199)
+        .full(&own, 20, 200)
+        .delta(&own, 21, 30, 300);
+
+    assert_eq!(fixture.restore().unwrap().rows(bucket::KEY), own.rows(30));
+}
+
 #[test]
 fn late_delta_is_accepted_only_if_it_has_the_same_events() {
     let (fixture, history) = (Fixture::new(), History::puts(40));

@@ -270,3 +270,30 @@ fn oldest_full_snapshot_is_no_proof_for_its_own_second() {
     );
     assert_eq!(unreachable(&fixture, at_time(100)).0, Cause::TooEarly);
 }
+
+/// Returns a store whose deltas end at revision 40 and second 400, and whose next full snapshot of etcd is from second 900.
+/// Nothing in the store dates the revisions 41 to 50.
+fn gap_with_compactions_at(seconds: &[i64]) -> Fixture {
+    let (fixture, _) = chain();
+    for &now in seconds {
+        fixture.source(&fixture.listing(), Target::Latest, |source| {
+            compact(&source, None, second(now), &Unobserved).unwrap()
+        });
+    }
+    fixture.full(&History::puts(50), 50, 900);
+    fixture
+}
+
+#[test]
+fn time_in_a_gap_before_a_snapshot_compaction_is_restored_with_a_warning() {
+    let fixture = gap_with_compactions_at(&[700]);
+    let last = revision(40);
+
+    let replayed = fixture.restore_to(at_time(600)).unwrap().replayed;
+
+    assert_eq!(replayed.point.revision, last);
+    assert_eq!(
+        replayed.time_warning,
+        Some(TimeWarning::NoTimestamps { last })
+    );
+}
