@@ -60,7 +60,7 @@ use std::fmt;
 use druid_etcd_format::Revision;
 use druid_etcd_format::snapshot_file::hex;
 use druid_util::sha256::Sha256;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::names::{Layout, Name, Prefix};
@@ -70,6 +70,9 @@ pub use fingerprint::TaskFingerprint;
 pub use selection::SelectError;
 pub use set::{REVISION_BUMP, Timelines};
 pub use standing::{Conflict, TimelineStatus};
+
+/// A timeline that has no snapshot after this long was left by a failed restore.
+pub(crate) const FIRST_SNAPSHOT_TIMEOUT: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timeline {
@@ -308,6 +311,17 @@ impl Timeline {
         let is_dated_like_record =
             extent.newest.created().time().as_second() == record.created.as_second();
         record.reason.is_bumped() && ends_at_bump && is_dated_like_record
+    }
+
+    /// Returns whether a restore has stored the record, and may still be uploading the first snapshot.
+    pub(crate) fn is_restore_in_progress(&self, now: Timestamp) -> bool {
+        let Some(record) = &self.record else {
+            return false;
+        };
+
+        // A record that a wrong clock has dated far ahead must not count until that date.
+        let is_recent = now.duration_since(record.created).abs() < FIRST_SNAPSHOT_TIMEOUT;
+        record.reason.is_bumped() && self.extent.is_none() && is_recent
     }
 
     /// Returns the key and a digest of the record. Encrypted full snapshots carry both, and thereby authenticate the record.

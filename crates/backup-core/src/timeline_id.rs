@@ -11,7 +11,8 @@ pub const DIRECTORY: &str = "timelines";
 
 /// A sequence number and a random suffix, such as `2-9f3c01ab`. Not every store has conditional writes, so two
 /// writers may choose the same number. A new ID is above all that its writer has listed, so IDs are ordered by age
-/// without depending on a clock. The order of timelines that start concurrently is arbitrary.
+/// without depending on a clock. Among timelines with the same number, those of restores come last, and the order is
+/// otherwise arbitrary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TimelineId {
@@ -27,11 +28,24 @@ impl TimelineId {
     /// Timeline `1`.
     pub const INITIAL: Self = Self { number: 1, salt: 0 };
 
+    /// Set in the suffix of a restore's timeline. Stored IDs may have a random bit here, so it only orders new IDs.
+    const RESTORE_BIT: u32 = 1 << 31;
+
+    /// Returns the ID for a timeline that a running cluster starts.
     #[must_use]
     pub(super) fn next(self, salt: u32) -> Self {
         Self {
             number: self.number.saturating_add(1),
-            salt,
+            salt: salt & !Self::RESTORE_BIT,
+        }
+    }
+
+    /// Returns an ID above every result of [`Self::next`].
+    #[must_use]
+    pub(super) fn next_for_restore(self, salt: u32) -> Self {
+        Self {
+            salt: salt | Self::RESTORE_BIT,
+            ..self.next(salt)
         }
     }
 }

@@ -191,8 +191,16 @@ impl Timelines {
             }
         }
 
+        // A running cluster may start a timeline at the same time. With the higher ID, that timeline would own the bumped
+        // revisions too: see `Self::shared_owner`.
+        let id = if reason.is_bumped() {
+            self.newest().id.next_for_restore(author.salt)
+        } else {
+            self.newest().id.next(author.salt)
+        };
+
         Timeline {
-            id: self.newest().id.next(author.salt),
+            id,
             placement,
             is_recorded: true,
             record: Some(Record {

@@ -97,7 +97,9 @@ fn conflict(timelines: &Timelines, own: TimelineId) -> Option<Conflict> {
     }
 
     // etcd-backup-restore restores the highest revision in `v2/`, even if its timeline is inactive.
-    let highest = timelines.highest_shared()?;
+    let Some(highest) = timelines.highest_shared() else {
+        return behind_unfinished_restore(timelines, own);
+    };
     if highest.id == own {
         return None;
     }
@@ -106,5 +108,20 @@ fn conflict(timelines: &Timelines, own: TimelineId) -> Option<Conflict> {
         other: highest.id,
         revision: highest.last()?,
         is_failed_restore: timelines.is_failed_restore(highest),
+    })
+}
+
+/// The record of a restore can keep a cluster out of an empty `v2/`, where etcd-backup-restore then finds nothing.
+fn behind_unfinished_restore(timelines: &Timelines, own: TimelineId) -> Option<Conflict> {
+    let restore = timelines
+        .all()
+        .iter()
+        .rfind(|timeline| timeline.reason().is_some_and(Reason::is_bumped))?;
+
+    Some(Conflict::BehindStore {
+        own,
+        other: restore.id,
+        revision: restore.bumped_to()?,
+        is_failed_restore: false,
     })
 }

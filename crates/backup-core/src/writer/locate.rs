@@ -236,9 +236,9 @@ fn continue_on(
     Located::Continue(timeline.id, history)
 }
 
-/// Returns a new timeline that owns all of `v2/`.
+/// Returns a new timeline for a store without snapshots.
 fn without_parent(timelines: &Timelines, cluster: &Cluster) -> Timeline {
-    let placement = Timeline::INITIAL.placement;
+    let placement = placement::for_first_timeline(timelines, cluster);
     timelines.start(Reason::Initial, None, None, placement, &cluster.author)
 }
 

@@ -1,5 +1,6 @@
 //! Scenarios and a seeded simulation of clusters that fork a backup store or share it.
 
+mod restore_races;
 mod world;
 
 use druid_etcd_format::Revision;

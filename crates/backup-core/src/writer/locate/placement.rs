@@ -3,14 +3,24 @@
 //! `v2/` is preferred, because etcd-backup-restore ignores `timelines/`. A timeline there owns every snapshot from its first
 //! revision on, so it may take only revisions that no other cluster has used or is about to use.
 //!
-//! Only snapshots show which revisions are taken. A record without snapshots does not count, or a restore that has crashed
-//! would keep the cluster out of `v2/`. That leaves a race: if the old cluster starts a timeline in `v2/` while a restore
-//! uploads its first snapshot, that timeline owns the snapshot. The old cluster's next audit then finds a second writer.
+//! A restore stores its record before its first snapshot. A cluster that lists such a record stays out of `v2/`, or its
+//! timeline would own that snapshot. The reservation [expires](crate::timeline::FIRST_SNAPSHOT_TIMEOUT), because a restore
+//! that has crashed leaves the same record. If neither lists the record of the other, [`Timelines::start`] gives the restore
+//! the higher ID, and thereby its revisions.
 
 use druid_etcd_format::Revision;
 
 use super::Cluster;
 use crate::timeline::{Placement, Reason, Timeline, Timelines};
+
+/// Places the timeline of a store without snapshots.
+pub(super) fn for_first_timeline(timelines: &Timelines, cluster: &Cluster) -> Placement {
+    if would_own_restore_in_progress(timelines, Revision::FIRST, cluster) {
+        Placement::Separate
+    } else {
+        Timeline::INITIAL.placement
+    }
+}
 
 pub(super) fn for_new_timeline(
     timelines: &Timelines,
@@ -64,5 +74,22 @@ fn first_free_revision_in_v2(
     let first_free = highest
         .and_then(Timeline::last)
         .map_or(Revision::FIRST, Revision::next);
+    if would_own_restore_in_progress(timelines, first_free, cluster) {
+        return None;
+    }
+
     (first_free <= cluster.revision).then_some(first_free)
+}
+
+/// Returns whether a new timeline that owns `v2/` from `first` on would own a snapshot that a restore is about to store.
+fn would_own_restore_in_progress(
+    timelines: &Timelines,
+    first: Revision,
+    cluster: &Cluster,
+) -> bool {
+    timelines
+        .recorded()
+        .filter(|timeline| timeline.is_restore_in_progress(cluster.author.now))
+        .filter_map(Timeline::bumped_to)
+        .any(|reserved| first <= reserved)
 }
