@@ -2,13 +2,10 @@
 //!
 //! A new snapshot makes its timeline count as active. On an abandoned timeline, that would look like a second writer.
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use thiserror::Error;
 
-use crate::timeline::{Timeline, TimelineId, Timelines};
-
-/// A timeline that has no snapshot after this long was left by a failed restore.
-const FIRST_SNAPSHOT_TIMEOUT: SignedDuration = SignedDuration::from_hours(1);
+use crate::timeline::{FIRST_SNAPSHOT_TIMEOUT, Timeline, TimelineId, Timelines};
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum NotAdmitted {

@@ -165,13 +165,16 @@ fn replaced_at(timelines: &Timelines, abandoned: &Timeline, now: Timestamp) -> O
 }
 
 /// Returns the timelines whose records are no longer needed, because they precede the selected timeline and every
-/// timeline with snapshots. A store without snapshots keeps all its records.
+/// timeline with snapshots. A store without snapshots keeps all its records, and a restore keeps its record if it was
+/// in progress at the last snapshot of the selected timeline.
 pub fn obsolete_records(listing: &Listing) -> impl Iterator<Item = &Timeline> {
     let timelines = listing.timelines();
     let oldest_populated = timelines.populated().next();
     let oldest_needed = oldest_populated.map(|timeline| timeline.id.min(listing.timeline().id));
+    let last_written = last_written_at(listing, listing.timeline());
 
-    timelines.all().iter().filter(move |timeline| {
-        timeline.is_recorded && oldest_needed.is_some_and(|oldest| timeline.id < oldest)
+    timelines.recorded().filter(move |timeline| {
+        let is_in_progress = last_written.is_some_and(|time| timeline.is_restore_in_progress(time));
+        !is_in_progress && oldest_needed.is_some_and(|oldest| timeline.id < oldest)
     })
 }
