@@ -79,6 +79,11 @@ impl StoreSelection {
         self.flags.temporary()
     }
 
+    /// Returns `--snapstore-temp-directory`, unless it has its default value.
+    pub fn specified_temporary(&self) -> Option<&Path> {
+        Some(self.temporary()).filter(|it| *it != Path::new("/tmp"))
+    }
+
     /// Returns `STORE` as the user spelled it.
     pub(crate) fn spelled(&self) -> Option<&str> {
         self.store.as_deref()
@@ -111,8 +116,9 @@ impl StoreSelection {
         }
     }
 
-    /// Prints a warning for each flag that has no effect on a command that only reads.
-    pub(super) fn warn_upload_flags(&self) {
+    /// Prints a warning for each flag that has no effect on a command that only reads, and that keeps its temporary files
+    /// in `temporary`.
+    pub(super) fn warn_upload_flags(&self, temporary: &Path) {
         let given = self.flags.flags();
         let default = StoreFlags::named(given.store_role);
         for (flag, is_set) in [
@@ -128,7 +134,7 @@ impl StoreSelection {
             ("min-chunk-size", given.min_chunk != default.min_chunk),
             (
                 "snapstore-temp-directory",
-                self.temporary() != Path::new("/tmp"),
+                self.specified_temporary().is_some_and(|it| it != temporary),
             ),
         ] {
             if is_set {
