@@ -28,7 +28,7 @@ mod write_tests;
 use thiserror::Error;
 
 pub use commit::{Commit, retain};
-pub use read::{PastEnd, ReadAt, Reader, Row, WalkError, length, walk};
+pub use read::{PastEnd, ReadAt, Reader, Row, WalkError, is_unmodified_copy, length, walk};
 pub use write::{DrainError, Finish, PageSize, Sink, StreamingWriter, WriteError, Writer};
 
 /// Corruption in a bbolt file.

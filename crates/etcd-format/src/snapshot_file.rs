@@ -24,14 +24,18 @@ pub struct SnapshotSummary {
     pub sha256: String,
 }
 
+impl SnapshotSummary {
+    /// Returns the size without the digest, which etcd reports as `dbSize`.
+    pub fn database_bytes(&self) -> u64 {
+        self.bytes.saturating_sub(DIGEST as u64)
+    }
+}
+
 /// Corruption in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SnapshotDamage {
     /// The file has no trailing digest.
-    #[error(
-        "its size of {bytes} bytes is not valid for a snapshot: the file is truncated, or it is a copy of a \
-         member's database, which `druid restore FILE` accepts with --skip-hash-check"
-    )]
+    #[error("its size of {bytes} bytes is not valid for a snapshot: {}", explain_size(*bytes))]
     Size { bytes: u64 },
     /// The file changed after the snapshot was taken.
     #[error("SHA-256 digest mismatch: expected {expected}, computed {found}")]
@@ -54,6 +58,16 @@ pub enum SnapshotDamage {
     },
     #[error("it has no bucket `key`, so it is not an etcd database")]
     NotEtcd,
+}
+
+/// Only a file that consists of whole pages can be a member's database.
+fn explain_size(bytes: u64) -> &'static str {
+    if bytes.is_multiple_of(SECTOR) {
+        "the file is truncated, or it is a copy of a member's database, which `druid restore FILE` accepts with \
+         --skip-hash-check"
+    } else {
+        "the file is truncated, or data was appended to it"
+    }
 }
 
 /// Why a verification failed. `R` is the error of the source.

@@ -1,5 +1,5 @@
 //! Opens and lists `STORE` for the commands that only read. Besides a backup store, they accept a single snapshot: a
-//! file, a pipe, or one object in a bucket.
+//! file, a pipe, or one object in a bucket. The commands that query keys also accept a member's database.
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _};
@@ -61,6 +61,8 @@ pub enum Preparation {
     FindRevision,
     /// Also accepts a copy of a member's database, which has no checksum.
     AddChecksum,
+    /// Finds the revision, and also accepts a member's database or data directory, but no truncated snapshot.
+    Query,
 }
 
 /// The source of a single snapshot.
@@ -82,7 +84,7 @@ impl StoreSelection {
         preparation: Preparation,
     ) -> Result<Input, StoreSelectionError> {
         self.warn_unused();
-        self.warn_upload_flags();
+        self.warn_upload_flags(temporary);
         if self.is_pipe() {
             return Single::Stdin
                 .list("standard input", self.keys(), temporary, preparation)
@@ -95,6 +97,15 @@ impl StoreSelection {
                 .list(name, self.keys(), temporary, preparation)
                 .await;
         }
+        if preparation == Preparation::Query
+            && let Some(path) = database_in_data_directory(&flags)
+        {
+            let name = path.display().to_string();
+            return Single::Path(path)
+                .list(&name, self.keys(), temporary, preparation)
+                .await;
+        }
+
         let location = self.open()?;
         let listing = location.listing().await;
         let may_be_object = match &listing {
@@ -157,6 +168,20 @@ impl Input {
     }
 }
 
+/// Returns the path of the database, if the flags name a member's data directory instead of a backup store.
+fn database_in_data_directory(flags: &StoreFlags) -> Option<PathBuf> {
+    let directory = Path::new(&flags.container);
+    let is_path = flags.provider == Some(Provider::Local)
+        && directory.is_absolute()
+        && flags.prefix.is_empty();
+    if !is_path || directory.join("v2").exists() {
+        return None;
+    }
+
+    let database = directory.join("member/snap/db");
+    database.is_file().then_some(database)
+}
+
 /// Returns whether the store rejected only this request. Credentials may cover either an object or the keys below it.
 fn is_rejection(error: &StoreError) -> bool {
     matches!(
@@ -195,6 +220,7 @@ impl Single {
             match preparation {
                 Preparation::None => Ok((file, None)),
                 Preparation::AddChecksum => Ok((file.or_copied(&temporary)?, None)),
+                Preparation::Query => Ok((file.or_member_database(&temporary)?, None)),
                 Preparation::FindRevision => match file.find_revision(&temporary) {
                     Err(damage @ NoSnapshot::Damaged(_)) => Ok((file, Some(damage))),
                     found => found.map(|()| (file, None)),
@@ -209,6 +235,13 @@ impl Single {
             .await
             .unwrap_or_else(|died| Err(NoSnapshot::Unreadable(died.to_string())));
         let (file, damage) = opened.map_err(refused)?;
+        if preparation == Preparation::Query && file.is_member_database() {
+            druid_common::output::eprint_line(format_args!(
+                "druid: warning: {name} is a member's database: the WAL may hold later writes, and no checksum protects \
+                 the values"
+            ));
+        }
+
         let naming = Naming(Some((file.key(), name.to_owned())));
         let location = Location::one_file(file, Path::new(name));
         Ok(Input {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use druid_backup_core::codec::Codec;
 use druid_backup_core::encryption::is_written_as;
-use druid_backup_core::names::{Key, Name, Prefix, Suffix, UnixSeconds};
+use druid_backup_core::names::{Key, Kind, Name, Prefix, Suffix, UnixSeconds};
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
 
@@ -130,9 +130,45 @@ impl OneFile {
         }
         let mut plain = Self::of(self.plain(temporary)?, &self.origin)?;
         if content::lacks_checksum(plain.bytes) {
-            plain.digest = content::digest(&plain.file)?;
+            plain.digest = content::digest(&plain.file, plain.bytes)?;
         }
         Ok(plain)
+    }
+
+    /// Like [`Self::find_revision`], but presents a member's database as the snapshot that etcd would stream: without
+    /// preallocated space, and with a checksum. Unlike [`Self::or_copied`], this refuses a snapshot that lost its checksum.
+    pub(super) fn or_member_database(mut self, temporary: &Path) -> Result<Self, NoSnapshot> {
+        if self.is_named {
+            let is_plain_full = self.codec == Codec::Plain && self.name.kind() == Kind::Full;
+            if is_plain_full && content::lacks_checksum(self.bytes) {
+                return Err(NoSnapshot::MissingChecksum);
+            }
+            return Ok(self);
+        }
+
+        // Reading the revision fails if the file ends before its last page.
+        let plain = self.plain(temporary)?;
+        let revision = content::revision(&plain)?;
+
+        if content::lacks_checksum(plain.metadata()?.len()) {
+            // A restored database can have the layout of a snapshot until etcd starts on it.
+            let layout = content::layout(&plain)?;
+            if layout.is_streamed && !self.origin.ends_with("snap/db") {
+                return Err(NoSnapshot::MissingChecksum);
+            }
+
+            self.digest = content::digest(&plain, layout.database_bytes)?;
+            self.bytes = layout.database_bytes;
+            self.codec = Codec::Plain;
+            self.file = Arc::new(plain);
+        }
+
+        self.name = Name::full(revision, self.name.created(), self.codec, false);
+        Ok(self)
+    }
+
+    pub(super) fn is_member_database(&self) -> bool {
+        !self.digest.is_empty()
     }
 
     fn plain(&self, temporary: &Path) -> Result<File, NoSnapshot> {

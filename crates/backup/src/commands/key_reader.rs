@@ -1,13 +1,13 @@
-//! Reads keys at a point in the history of a backup store, for `druid get`, `druid diff` and `druid objects`.
+//! Reads keys at a point in the history of a backup store, for the commands that query keys.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use druid_backup_core::point::{Point, Target};
 use druid_backup_core::restorable::{BaseChoice, Loss, Refusal};
-use druid_backup_core::timeline::SelectError;
+use druid_backup_core::timeline::{SelectError, TimelineSelector};
 use druid_etcd_format::Revision;
-use druid_store::input::Input;
+use druid_store::input::{Input, Preparation};
 use druid_store::selection::{StoreSelection, StoreSelectionError};
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -16,6 +16,7 @@ use super::output::RestoreProgress;
 use super::restore::target::TargetArgs;
 use crate::restore::database::RestoreError;
 use crate::restore::keyspace::Keyspace;
+use crate::restore::progress::{Observer, Progress};
 use crate::restore::source::RestoreSource;
 
 /// Exit code for a key or an object that does not exist at the target.
@@ -27,9 +28,23 @@ pub(super) struct KeyReaderArgs {
     pub(super) store: StoreSelection,
     #[command(flatten)]
     pub(super) target: TargetArgs,
-    /// Directory with space for the uncompressed database and its deltas. Default: the system's temporary directory.
+    #[command(flatten)]
+    temp_dir: TempDirArg,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct TempDirArg {
+    /// Directory with space for the uncompressed database and its deltas. Default: --snapstore-temp-directory if it is
+    /// set, or else the system's temporary directory.
     #[arg(long, value_name = "DIR")]
     temp_dir: Option<PathBuf>,
+}
+
+impl TempDirArg {
+    pub(super) fn resolve(&self, store: &StoreSelection) -> PathBuf {
+        let specified = self.temp_dir.as_deref().or(store.specified_temporary());
+        specified.map_or_else(std::env::temp_dir, Path::to_owned)
+    }
 }
 
 #[derive(Debug, Error)]
@@ -40,6 +55,8 @@ pub(super) enum KeyReadError {
     Timeline(#[from] SelectError),
     #[error("{0}")]
     Restore(String),
+    #[error("{file} is corrupt, or changed while it was read: {why}")]
+    CorruptFile { file: String, why: String },
     #[error("{}: {source}; specify a --temp-dir with enough space for the database", path.display())]
     Directory { path: PathBuf, source: io::Error },
     #[error("cannot read a temporary file: {0}; specify another --temp-dir")]
@@ -55,6 +72,25 @@ pub(super) struct KeyReader {
     directory: PathBuf,
 }
 
+pub(super) struct QueryProgress {
+    shown: RestoreProgress,
+    is_single_file: bool,
+}
+
+impl Observer for QueryProgress {
+    fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
+        // A corrupt single file is not skipped: the query fails, with the file's name instead of its synthetic key.
+        if self.is_single_file && matches!(progress, Progress::Damaged(..)) {
+            return Ok(());
+        }
+        self.shown.observe(progress)
+    }
+
+    fn warn(&self, warning: &str) {
+        self.shown.warn(warning);
+    }
+}
+
 impl KeyReaderArgs {
     /// Lists the store, and runs `work` on a thread that may block.
     pub(super) async fn open<T: Send + 'static>(
@@ -62,35 +98,45 @@ impl KeyReaderArgs {
         command: &'static str,
         work: impl FnOnce(KeyReader) -> T + Send + 'static,
     ) -> Result<T, KeyReadError> {
-        let directory = self.temp_dir.unwrap_or_else(std::env::temp_dir);
+        let reader =
+            KeyReader::open(command, &self.store, &self.temp_dir, self.target.timeline).await?;
+        Ok(tokio::task::spawn_blocking(|| work(reader)).await?)
+    }
+}
+
+impl KeyReader {
+    /// Lists a backup store, a snapshot file or a member's database.
+    pub(super) async fn open(
+        command: &'static str,
+        store: &StoreSelection,
+        temp_dir: &TempDirArg,
+        timeline: Option<TimelineSelector>,
+    ) -> Result<Self, KeyReadError> {
+        let directory = temp_dir.resolve(store);
         if let Err(source) = tempfile::tempfile_in(&directory) {
             return Err(KeyReadError::Directory {
                 path: directory,
                 source,
             });
         }
-        let mut input = self.store.read(&directory).await?;
-        if let Some(damage) = input.damage {
-            return Err(damage.into());
-        }
-        input.listing = input.listing.select(self.target.timeline, None)?;
-        let reader = KeyReader {
+
+        let mut input = store.read_with(&directory, Preparation::Query).await?;
+        input.listing = input.listing.select(timeline, None)?;
+        Ok(Self {
             command,
             runtime: Handle::current(),
             input,
             directory,
-        };
-        Ok(tokio::task::spawn_blocking(|| work(reader)).await?)
+        })
     }
-}
 
-impl KeyReader {
-    pub(super) fn read(
-        &self,
-        target: Target,
-        is_wanted: &dyn Fn(&[u8]) -> bool,
-    ) -> Result<(Point, Keyspace), KeyReadError> {
-        let source = RestoreSource {
+    /// Returns the name of the single file that is read, or `None` for a backup store.
+    pub(super) fn file(&self) -> Option<&str> {
+        self.input.naming.file()
+    }
+
+    pub(super) fn source(&self, target: Target) -> RestoreSource<'_> {
+        RestoreSource {
             runtime: &self.runtime,
             location: &self.input.location,
             listing: &self.input.listing,
@@ -98,9 +144,24 @@ impl KeyReader {
             target,
             loss: Loss::Refused,
             spool: &self.directory,
-        };
+        }
+    }
+
+    pub(super) fn start_progress(&self) -> QueryProgress {
+        QueryProgress {
+            shown: RestoreProgress::start(),
+            is_single_file: self.file().is_some(),
+        }
+    }
+
+    pub(super) fn read(
+        &self,
+        target: Target,
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<(Point, Keyspace), KeyReadError> {
+        let source = self.source(target);
         let (point, time_warning, keyspace) =
-            Keyspace::replay(&source, is_wanted, &RestoreProgress::start())
+            Keyspace::replay(&source, is_wanted, &self.start_progress())
                 .map_err(|it| self.explain(it))?;
         if let Some(warning) = time_warning {
             super::output::warn(self.command, &format!("warning: {warning}"));
@@ -116,12 +177,18 @@ impl KeyReader {
     }
 
     /// Replaces the remedies that apply only to `druid restore`.
-    fn explain(&self, error: RestoreError) -> KeyReadError {
+    pub(super) fn explain(&self, error: RestoreError) -> KeyReadError {
         let (what, last) = match error {
             RestoreError::Disk { source, .. } => {
                 return KeyReadError::Directory {
                     path: self.directory.clone(),
                     source,
+                };
+            }
+            RestoreError::Refused(Refusal::NoBase { why, .. }) if let Some(file) = self.file() => {
+                return KeyReadError::CorruptFile {
+                    file: file.to_owned(),
+                    why: self.input.naming.apply(&why),
                 };
             }
             RestoreError::Refused(Refusal::Damaged { reached, .. }) => ("corrupt", reached.get()),

@@ -82,6 +82,15 @@ pub fn length(head: &[u8]) -> Result<u64, BoltDamage> {
     }
 }
 
+/// Returns whether both meta pages have the same root, as in the copy that bbolt streams for a snapshot. Every commit
+/// that changes a row writes a new root to one of them.
+pub fn is_unmodified_copy(head: &[u8]) -> bool {
+    let Ok(Some(first)) = Meta::at(&head, 0) else {
+        return false;
+    };
+    matches!(Meta::at(&head, first.page_size), Ok(Some(second)) if second.root == first.root)
+}
+
 /// One row of a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row<'a> {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use druid_backup_core::codec::{Codec, HEAD, Magic, extraction_command, sniff};
 use druid_common::files::read_at::FileAt;
 use druid_etcd_format::Revision;
-use druid_etcd_format::bolt::{ReadAt, Reader, WalkError};
+use druid_etcd_format::bolt::{self, ReadAt, Reader, WalkError};
 use druid_etcd_format::mvcc::{RowKey, bucket, compaction_mark};
 use druid_etcd_format::snapshot_file::{Database, Extent};
 use druid_util::sha256::Sha256;
@@ -52,6 +52,8 @@ pub enum NoSnapshot {
     Key(#[from] KeyError),
     #[error("is corrupt: {0}")]
     Damaged(String),
+    #[error("is a truncated snapshot, which ends before its SHA-256: copy the snapshot again")]
+    MissingChecksum,
     #[error(
         "cannot be copied to a temporary file in {}: {why}; free disk space, or specify another temporary directory",
         directory.display()
@@ -167,12 +169,32 @@ pub(super) fn lacks_checksum(bytes: u64) -> bool {
     bytes.is_multiple_of(SECTOR)
 }
 
-/// Returns the checksum that etcd would append to a database.
-pub(super) fn digest(mut file: &File) -> io::Result<Bytes> {
+/// What the meta pages reveal about an uncompressed database.
+pub(super) struct Layout {
+    /// The size without preallocated space.
+    pub(super) database_bytes: u64,
+    /// Whether the file is exactly what etcd streams before the checksum of a snapshot.
+    pub(super) is_streamed: bool,
+}
+
+pub(super) fn layout(mut file: &File) -> Result<Layout, NoSnapshot> {
     file.rewind()?;
+    let head = piece(file)?;
+    let database_bytes = bolt::length(&head).map_err(damaged)?;
+
+    Ok(Layout {
+        database_bytes,
+        is_streamed: file.metadata()?.len() == database_bytes && bolt::is_unmodified_copy(&head),
+    })
+}
+
+/// Returns the checksum that etcd would append to the first `bytes` of a database file.
+pub(super) fn digest(mut file: &File, bytes: u64) -> io::Result<Bytes> {
+    file.rewind()?;
+    let mut database = file.take(bytes);
     let mut digest = Sha256::new();
     loop {
-        let next = piece(file)?;
+        let next = piece(&mut database)?;
         if next.is_empty() {
             return Ok(Bytes::copy_from_slice(&digest.finalize()));
         }
