@@ -1,8 +1,12 @@
 //! Recognizes the encoding of a stored value. Built-in kinds are protobuf, and custom resources are JSON.
 
+use std::borrow::Cow;
+
 use serde_json::Value;
 
+use crate::budget::{Budget, SizeLimit};
 use crate::encryption::{self, EncryptionKeys};
+use crate::metadata::Metadata;
 use crate::problem::ObjectProblem;
 use crate::protobuf;
 
@@ -17,34 +21,86 @@ pub struct Decoded {
     pub object: Value,
     /// The fields that the object lacks.
     pub problems: Vec<ObjectProblem>,
+    pub(crate) was_encrypted: bool,
 }
 
 /// Decrypts and decodes a value. The result has no `resourceVersion`, which is the key's modification revision.
-pub fn decode(key: &[u8], value: &[u8], keys: &EncryptionKeys) -> Result<Decoded, ObjectProblem> {
+pub fn decode(
+    key: &[u8],
+    value: &[u8],
+    keys: &EncryptionKeys,
+    limit: SizeLimit,
+) -> Result<Decoded, ObjectProblem> {
+    decode_within(key, value, keys, &mut Budget::new(limit))
+}
+
+pub(crate) fn decode_within(
+    key: &[u8],
+    value: &[u8],
+    keys: &EncryptionKeys,
+    budget: &mut Budget,
+) -> Result<Decoded, ObjectProblem> {
+    let plaintext = plaintext(key, value, keys)?;
+    let (object, problems) = match plaintext.strip_prefix(PROTOBUF) {
+        Some(envelope) => protobuf::decode(envelope, budget)?,
+        None => (decode_json(&plaintext, budget)?, Vec::new()),
+    };
+
+    let is_object = object["apiVersion"].is_string()
+        && object["kind"].is_string()
+        && object["metadata"].is_object();
+    if !is_object {
+        return Err(ObjectProblem::malformed(
+            "it lacks apiVersion, kind or metadata",
+        ));
+    }
+    Ok(Decoded {
+        object,
+        problems,
+        was_encrypted: value.starts_with(encryption::PREFIX),
+    })
+}
+
+/// Decrypts a value and decodes only its metadata. This also works for an oversized object and for an unknown kind.
+pub fn metadata(
+    key: &[u8],
+    value: &[u8],
+    keys: &EncryptionKeys,
+) -> Result<Metadata, ObjectProblem> {
+    let plaintext = plaintext(key, value, keys)?;
+    match plaintext.strip_prefix(PROTOBUF) {
+        Some(envelope) => {
+            Metadata::from_value(protobuf::decode_metadata(envelope, &Metadata::FIELDS)?)
+        }
+        None => Metadata::from_json_object(&plaintext),
+    }
+}
+
+fn plaintext<'a>(
+    key: &[u8],
+    value: &'a [u8],
+    keys: &EncryptionKeys,
+) -> Result<Cow<'a, [u8]>, ObjectProblem> {
     if value.len() > MAX_MIB << 20 {
         return Err(ObjectProblem::malformed(format_args!(
             "it exceeds {MAX_MIB} MiB"
         )));
     }
-    let value = keys.decrypt(key, value, |it| has_signature(it) || it.starts_with(b"{\""))?;
-    let (object, problems) = match value.strip_prefix(PROTOBUF) {
-        Some(envelope) => protobuf::decode(envelope)?,
-        None if value.starts_with(CBOR) => return Err(ObjectProblem::UnsupportedEncoding("CBOR")),
-        None => (
-            serde_json::from_slice(&value).map_err(ObjectProblem::malformed)?,
-            Vec::new(),
-        ),
-    };
-    if object["apiVersion"].is_string()
-        && object["kind"].is_string()
-        && object["metadata"].is_object()
-    {
-        Ok(Decoded { object, problems })
-    } else {
-        Err(ObjectProblem::malformed(
-            "it lacks apiVersion, kind or metadata",
-        ))
+
+    let plaintext = keys.decrypt(key, value, |it| has_signature(it) || it.starts_with(b"{\""))?;
+    if plaintext.starts_with(CBOR) {
+        return Err(ObjectProblem::UnsupportedEncoding("CBOR"));
     }
+    Ok(plaintext)
+}
+
+fn decode_json(json: &[u8], budget: &mut Budget) -> Result<Value, ObjectProblem> {
+    if let Err(too_large) = budget.charge_json(json, 0) {
+        // Lifting the limit would not help with a value that is no object.
+        Metadata::from_json_object(json)?;
+        return Err(too_large);
+    }
+    serde_json::from_slice(json).map_err(ObjectProblem::malformed)
 }
 
 /// Returns whether a value starts like one of the API server's binary encodings.

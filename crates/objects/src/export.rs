@@ -2,12 +2,22 @@
 
 mod crd;
 mod manifest;
+mod markers;
+mod omission;
+mod ownership;
+mod versions;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
 pub use self::manifest::ExportWarning;
+pub use self::markers::{EXPORT_END, EXPORT_START, is_truncated};
+pub use self::omission::is_plain_default_account;
+use self::omission::{Omission, omission};
+pub use self::ownership::Ownership;
+pub use self::versions::ServedVersions;
+use crate::decode::Decoded;
 use crate::key::{API_SERVICES, CRDS, ObjectKey};
 use crate::problem::ObjectProblem;
 use crate::secret::Secrets;
@@ -21,6 +31,12 @@ const TRANSIENT: [&str; 7] = [
     "leases",
     "nodes",
     "volumeattachments",
+];
+
+/// druid's own tasks. A recreated task would run again, and a repeated restore discards the writes since the first one.
+const DRUID_TASKS: [&str; 2] = [
+    "druid.gardener.cloud/etcdcopybackupstasks",
+    "druid.gardener.cloud/etcdopstasks",
 ];
 
 /// The resources that others refer to, or that must apply to a pod from its start.
@@ -57,15 +73,17 @@ const LAST: [&str; 6] = [
 #[derive(Debug)]
 pub struct Export {
     secrets: Secrets,
-    /// An object that the user has named is exported even if a controller would recreate it.
+    /// An object that the user has named is exported even if a controller would recreate it, or if it has finished.
     is_named: bool,
     /// The namespaces and names of the Services whose Endpoints a controller recreates.
     services_with_selector: BTreeSet<(Option<String>, String)>,
+    /// The versions of the exported CRDs, by CRD name.
+    served_versions: BTreeMap<String, ServedVersions>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exported {
-    /// `None` if a controller recreates the object.
+    /// `None` if a controller recreates the object, or if the object must not run again.
     pub manifest: Option<Value>,
     pub warnings: Vec<ExportWarning>,
 }
@@ -76,6 +94,7 @@ impl Export {
             secrets,
             is_named,
             services_with_selector: BTreeSet::new(),
+            served_versions: BTreeMap::new(),
         }
     }
 
@@ -83,6 +102,7 @@ impl Export {
     pub fn ignores(&self, key: &ObjectKey<'_>) -> bool {
         !self.is_named
             && (TRANSIENT.contains(&key.resource)
+                || DRUID_TASKS.contains(&key.resource)
                 || (key.resource, key.name) == ("configmaps", "kube-root-ca.crt"))
     }
 
@@ -100,61 +120,71 @@ impl Export {
     pub fn add(
         &mut self,
         key: &ObjectKey<'_>,
-        mut object: Value,
+        decoded: Decoded,
     ) -> Result<Exported, ObjectProblem> {
-        if !self.is_named && self.is_recreated(key, &object) {
-            let warnings = has_own_content(key, &object).then_some(ExportWarning::Omitted);
+        self.remember(key, &decoded.object);
+
+        if let Some(omission) = self.omission(key, &decoded.object) {
+            let warnings = match omission {
+                Omission::Silent => Vec::new(),
+                Omission::Reported(warning) => vec![warning],
+            };
             return Ok(Exported {
                 manifest: None,
-                warnings: Vec::from_iter(warnings),
+                warnings,
             });
         }
-        if self.secrets.hides(&object) {
+        if self.secrets.hides(&decoded) {
             return Err(ObjectProblem::SecretOmitted);
         }
-        let warnings = manifest::prepare(key.resource, &mut object);
+
+        let mut object = decoded.object;
+        let mut warnings = manifest::prepare(key.resource, &mut object);
+        warnings.extend(self.convert_to_served_version(key, &mut object));
         Ok(Exported {
             manifest: Some(object),
             warnings,
         })
     }
 
-    fn is_recreated(&mut self, key: &ObjectKey<'_>, object: &Value) -> bool {
-        let name = (key.namespace.map(str::to_owned), key.name.to_owned());
-        match key.resource {
-            // A recreated PVC would get an empty volume, and the content of a namespace cannot wait for a controller.
-            "persistentvolumeclaims" | "persistentvolumes" | "namespaces" => return false,
-            "serviceaccounts" if key.name == "default" => return true,
-            "endpoints" if self.services_with_selector.contains(&name) => return true,
-            "services" if object["spec"]["selector"].is_object() => {
-                self.services_with_selector.insert(name);
-            }
-            _ => {}
+    /// Records what later objects depend on.
+    fn remember(&mut self, key: &ObjectKey<'_>, object: &Value) {
+        if key.is_crd() {
+            self.served_versions
+                .insert(key.name.to_owned(), ServedVersions::from_crd(object));
+        } else if key.resource == "services" && object["spec"]["selector"].is_object() {
+            self.services_with_selector.insert(namespaced_name(key));
         }
-        controller(object).is_some()
+    }
+
+    fn omission(&self, key: &ObjectKey<'_>, object: &Value) -> Option<Omission> {
+        if self.is_named {
+            return None;
+        }
+        if key.resource == "endpoints"
+            && self.services_with_selector.contains(&namespaced_name(key))
+        {
+            return Some(Omission::Silent);
+        }
+        omission(key, object)
+    }
+
+    fn convert_to_served_version(
+        &self,
+        key: &ObjectKey<'_>,
+        object: &mut Value,
+    ) -> Option<ExportWarning> {
+        let versions = self.served_versions.get(&key.type_name())?;
+        let stored = object["apiVersion"].as_str()?;
+        let Some(served) = versions.equivalent_of(stored) else {
+            return Some(ExportWarning::UnservedVersion(stored.to_owned()));
+        };
+
+        object["apiVersion"] = served.into();
+        None
     }
 }
 
-fn controller(object: &Value) -> Option<&Value> {
-    object["metadata"]["ownerReferences"]
-        .as_array()?
-        .iter()
-        .find(|it| it["controller"] == true)
-}
-
-/// Returns whether the recreated object may differ, for example by a generated password.
-fn has_own_content(key: &ObjectKey<'_>, object: &Value) -> bool {
-    let settings = [
-        "/imagePullSecrets",
-        "/automountServiceAccountToken",
-        "/metadata/annotations",
-    ];
-    match (key.resource, key.name) {
-        ("serviceaccounts", "default") => settings.iter().any(|it| object.pointer(it).is_some()),
-        ("secrets", _) => true,
-        ("pods", _) => false,
-        // Only the built-in controllers are known to derive an object entirely from its owner.
-        _ => controller(object)
-            .is_some_and(|it| it["apiVersion"].as_str().is_some_and(|it| it.contains('.'))),
-    }
+fn namespaced_name(key: &ObjectKey<'_>) -> (Option<String>, String) {
+    (key.namespace.map(str::to_owned), key.name.to_owned())
 }

@@ -1,8 +1,8 @@
 //! Label selectors (<https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#label-selectors>).
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use serde_json::Value;
 use thiserror::Error;
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -23,14 +23,8 @@ struct Requirement {
 }
 
 impl LabelSelector {
-    pub fn matches(&self, object: &Value) -> bool {
-        self.0.iter().all(|it| {
-            let value = object["metadata"]["labels"].get(&it.label);
-            it.is_negated
-                != value.is_some_and(|value| {
-                    it.values.is_empty() || it.values.iter().any(|it| it == value)
-                })
-        })
+    pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
+        self.0.iter().all(|requirement| requirement.is_met(labels))
     }
 }
 
@@ -52,6 +46,13 @@ impl FromStr for LabelSelector {
 }
 
 impl Requirement {
+    fn is_met(&self, labels: &BTreeMap<String, String>) -> bool {
+        let has_value = labels
+            .get(&self.label)
+            .is_some_and(|value| self.values.is_empty() || self.values.contains(value));
+        has_value != self.is_negated
+    }
+
     fn parse(text: &str) -> Option<Self> {
         let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-_./".contains(it);
         let word = |it: &str| {

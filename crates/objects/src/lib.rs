@@ -1,14 +1,16 @@
 //! The Kubernetes objects in an etcd keyspace: the decisions behind `druid objects` and `druid diff`.
 //!
 //! A [`Query`] selects objects by their [`ObjectKey`], so that no other value has to be kept or decrypted. [`decode()`]
-//! turns a value into the JSON that the API server would return. An [`Export`] prepares that JSON for `kubectl create`,
-//! and [`patch()`] compares two values.
+//! turns a value into the JSON that the API server would return. An [`Export`] prepares that JSON for its recreation,
+//! and [`patch()`] compares two values. [`metadata()`] reads only what a table or a label selector needs.
 
+mod budget;
 mod decode;
 mod encryption;
 mod export;
 mod key;
 mod labels;
+mod metadata;
 mod patch;
 mod problem;
 mod protobuf;
@@ -19,13 +21,18 @@ mod secret;
 mod tests;
 mod yaml;
 
-pub use decode::{Decoded, decode, remove_managed_fields};
+pub use budget::SizeLimit;
+pub use decode::{Decoded, decode, metadata, remove_managed_fields};
 pub use encryption::{EncryptionConfigError, EncryptionKeys};
-pub use export::{Export, ExportWarning, Exported};
+pub use export::{
+    EXPORT_END, EXPORT_START, Export, ExportWarning, Exported, Ownership, ServedVersions,
+    is_plain_default_account, is_truncated,
+};
 pub use key::ObjectKey;
 pub use labels::{LabelSelector, SelectorError};
+pub use metadata::{Metadata, Owner};
 pub use patch::{Patch, patch};
 pub use problem::ObjectProblem;
 pub use query::{Query, QueryError};
-pub use secret::Secrets;
+pub use secret::{Secrets, is_secret};
 pub use yaml::to_yaml;

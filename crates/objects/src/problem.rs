@@ -14,16 +14,19 @@ pub enum ObjectProblem {
     #[error("the value uses {0}, which druid cannot read")]
     UnsupportedEncoding(&'static str),
     /// The value is protobuf of a later Kubernetes version, or of an aggregated API server.
-    #[error("druid has no schema for {0}")]
-    UnknownKind(String),
+    #[error("druid has no schema for {kind:.63} of {api_version:.253}")]
+    UnknownKind { api_version: String, kind: String },
     /// The object is printed without a field that druid does not know.
     #[error("field {number} of {message} is unknown, and was omitted")]
     UnknownField { message: &'static str, number: u64 },
     /// The value is corrupt, nested too deeply, or larger than 4 MiB.
     #[error("the value is not a valid Kubernetes object: {0}")]
     MalformedValue(String),
-    /// Without `--show-secrets`, an export omits Secrets, and a patch omits undecodable values below `/secrets/`.
-    #[error("the Secret was omitted")]
+    /// The object has so many fields, or such deeply nested ones, that it exceeds the memory limit of an object.
+    #[error("the object needs too much memory to be printed")]
+    ObjectTooLarge,
+    /// Without `--show-secrets`, an export omits Secrets and objects that were encrypted at rest, and a patch omits undecodable Secrets.
+    #[error("the object was omitted, because it is a Secret or was encrypted at rest")]
     SecretOmitted,
 }
 
@@ -44,9 +47,10 @@ impl Diagnostic for ObjectProblem {
         match self {
             Self::Encrypted { .. } => "Encrypted",
             Self::UnsupportedEncoding(_) => "UnsupportedEncoding",
-            Self::UnknownKind(_) => "UnknownKind",
+            Self::UnknownKind { .. } => "UnknownKind",
             Self::UnknownField { .. } => "UnknownField",
             Self::MalformedValue(_) => "MalformedValue",
+            Self::ObjectTooLarge => "ObjectTooLarge",
             Self::SecretOmitted => "SecretOmitted",
         }
     }
@@ -59,14 +63,25 @@ impl Diagnostic for ObjectProblem {
             Self::UnsupportedEncoding(_) => {
                 "restore the backup to a separate etcd, and start an API server on it"
             }
-            Self::UnknownKind(_) | Self::UnknownField { .. } => {
+            Self::UnknownKind { api_version, .. } if !is_kubernetes_api(api_version) => {
+                "restore the backup to a separate etcd, and start the API server that serves this kind on it"
+            }
+            Self::UnknownKind { .. } | Self::UnknownField { .. } => {
                 "use a newer druid, or read the stored bytes with `druid get`"
             }
             Self::MalformedValue(_) => {
                 "select another revision, or read the stored bytes with `druid get`"
             }
+            Self::ObjectTooLarge => {
+                "add --allow-large-objects, on a machine with 1 GiB of free memory"
+            }
             Self::SecretOmitted => "add --show-secrets",
         };
         remedy.to_owned()
     }
+}
+
+/// Only the schemas of Kubernetes itself are added to later versions of druid.
+fn is_kubernetes_api(api_version: &str) -> bool {
+    !api_version.contains('.') || api_version.contains(".k8s.io/")
 }

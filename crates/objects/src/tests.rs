@@ -24,7 +24,7 @@ fn protobuf(kind: &str, fields: &[u8]) -> Vec<u8> {
 }
 
 fn decoded(value: &[u8]) -> Result<Decoded, ObjectProblem> {
-    decode(b"", value, &EncryptionKeys::default())
+    decode(b"", value, &EncryptionKeys::default(), SizeLimit::Enforced)
 }
 
 fn key(path: &str) -> ObjectKey<'_> {
@@ -71,6 +71,7 @@ fn unreadable_value_has_a_code_and_is_not_quoted() {
             [None, Some(value)],
             &EncryptionKeys::default(),
             Secrets::Hidden,
+            SizeLimit::Enforced,
         );
         assert_eq!((hidden.text.as_str(), hidden.problems.len()), ("", 1));
     }
@@ -107,6 +108,7 @@ fn patch_shows_which_value_of_a_secret_has_changed() {
         [&earlier, &later].map(|it| Some(it.as_bytes())),
         &EncryptionKeys::default(),
         Secrets::Hidden,
+        SizeLimit::Enforced,
     )
     .text;
     assert!(
@@ -166,7 +168,7 @@ fn types_and_namespaces_are_selected_as_by_kubectl() {
 
 #[test]
 fn label_selectors_have_the_syntax_of_kubectl() {
-    let object = json!({ "metadata": { "labels": { "a": "1", "x.io/b": "" } } });
+    let labels = serde_json::from_value(json!({ "a": "1", "x.io/b": "" })).unwrap();
     for (selectors, expected) in [
         (
             ";a;!c;a=1;a == 1,x.io/b=;c!=1;a in (2, 1),c notin(1)",
@@ -179,41 +181,11 @@ fn label_selectors_have_the_syntax_of_kubectl() {
             assert_eq!(
                 text.parse::<LabelSelector>()
                     .ok()
-                    .map(|it| it.matches(&object)),
+                    .map(|it| it.matches(&labels)),
                 expected,
                 "{text}"
             );
         }
-    }
-}
-
-#[test]
-fn owned_object_is_exported_only_by_name_or_for_its_data() {
-    let object = json!({ "apiVersion": "a/v1beta1", "metadata": { "ownerReferences": [{ "controller": true }] } });
-    let export = |path, is_named| {
-        Export::new(Secrets::Shown, is_named)
-            .add(&key(path), object.clone())
-            .unwrap()
-    };
-    assert_eq!(
-        export("/secrets/a/b", false),
-        Exported {
-            manifest: None,
-            warnings: vec![ExportWarning::Omitted]
-        }
-    );
-    for exported in [
-        export("/secrets/a/b", true),
-        export("/persistentvolumeclaims/a/b", false),
-    ] {
-        assert_eq!(exported.manifest.unwrap()["metadata"], json!({}));
-        assert_eq!(
-            exported.warnings,
-            [
-                ExportWarning::Orphaned,
-                ExportWarning::ApiVersion("a/v1beta1".to_owned())
-            ]
-        );
     }
 }
 
@@ -242,7 +214,7 @@ fn fixtures_of_kubernetes_decode_to_their_json() {
                     .unwrap();
             match decoded(&std::fs::read(&path).unwrap()) {
                 // The table omits the kinds that are never stored.
-                Err(ObjectProblem::UnknownKind(_)) => continue,
+                Err(ObjectProblem::UnknownKind { .. }) => continue,
                 Err(_) if expected["kind"].is_null() => continue,
                 found => assert_eq!(
                     found.unwrap().object.to_string(),

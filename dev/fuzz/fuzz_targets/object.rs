@@ -3,7 +3,7 @@
 #![no_main]
 
 use druid_util::lines::is_command;
-use druid_objects::{EncryptionKeys, Export, ObjectKey, Secrets, decode, patch};
+use druid_objects::{EncryptionKeys, Export, ObjectKey, Secrets, SizeLimit, decode, metadata, patch};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
@@ -12,11 +12,12 @@ fuzz_target!(|input: &[u8]| {
         return;
     };
     let keys = EncryptionKeys::default();
-    let text = patch(key, [None, Some(value)], &keys, Secrets::Hidden).text;
+    let _ = metadata(key, value, &keys);
+    let text = patch(key, [None, Some(value)], &keys, Secrets::Hidden, SizeLimit::Enforced).text;
     assert!(!text.contains(|it| is_command(it) && !"\t\n".contains(it)));
     if let Some(name) = ObjectKey::parse("/registry", key)
-        && let Ok(decoded) = decode(key, value, &keys)
+        && let Ok(decoded) = decode(key, value, &keys, SizeLimit::Enforced)
     {
-        let _ = Export::new(Secrets::Shown, false).add(&name, decoded.object);
+        let _ = Export::new(Secrets::Shown, false).add(&name, decoded);
     }
 });

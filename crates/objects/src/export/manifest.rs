@@ -3,38 +3,42 @@
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use super::crd;
+use super::{crd, ownership};
 use crate::decode::remove;
 use crate::key::{API_SERVICES, CRDS};
 
-/// An owner has a new UID after its recreation, so the garbage collector would delete its dependents.
-const SERVER_METADATA: [&str; 9] = [
+const SERVER_METADATA: [&str; 7] = [
     "creationTimestamp",
     "deletionGracePeriodSeconds",
     "deletionTimestamp",
     "generation",
-    "managedFields",
-    "ownerReferences",
     "resourceVersion",
     "selfLink",
     "uid",
 ];
 const ANNOTATIONS: &str = "/metadata/annotations";
 
+/// Something that the user has to do or decide.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ExportWarning {
     #[error("the workload will run again; remove it from the export if it must run only once")]
     RunsAgain,
     #[error(
+        "the workload has finished and was omitted, so the next deployment runs it again; remove it from your manifests if it must run only once"
+    )]
+    RunsAtNextDeployment,
+    #[error(
+        "the object was omitted, because its status shows a finished task that would run again; if you need it, export it by name"
+    )]
+    FinishedTask,
+    #[error(
         "the PVC stays Pending until PersistentVolume {0} exists and has no spec.claimRef.uid; the backup does not contain the volume's data"
     )]
     Volume(String),
-    #[error("the API server may no longer serve {0}; if it does not, use `kubectl convert`")]
-    ApiVersion(String),
     #[error(
-        "kubectl may reject this CRD's custom resources in the same run; if it does, repeat the command"
+        "the CRD does not serve the stored version {0}; set served: true for that version, or convert the manifest"
     )]
-    Definition,
+    UnservedVersion(String),
     #[error(
         "the Service gets new node ports, and a load balancer may get a new address; update its clients"
     )]
@@ -48,12 +52,6 @@ pub enum ExportWarning {
     )]
     Terminating,
     #[error(
-        "omitted because a controller manages it; to get its old values back, export it by name"
-    )]
-    Omitted,
-    #[error("the owner references were removed, so the object is no longer deleted with its owner")]
-    Orphaned,
-    #[error(
         "v1 rejects spec.preserveUnknownFields; replace it by a schema with x-kubernetes-preserve-unknown-fields"
     )]
     LegacyDefinition,
@@ -64,21 +62,10 @@ pub(super) fn prepare(resource: &str, object: &mut Value) -> Vec<ExportWarning> 
     if object["metadata"]["deletionTimestamp"].is_string() {
         warnings.push(ExportWarning::Terminating);
     }
-    if object["metadata"]["ownerReferences"].is_array() {
-        warnings.push(ExportWarning::Orphaned);
-    }
-    let api_version = object["apiVersion"].as_str().unwrap_or_default();
-    if !resource.contains('/') && ["alpha", "beta"].iter().any(|it| api_version.contains(it)) {
-        warnings.push(ExportWarning::ApiVersion(api_version.to_owned()));
-    }
+
     remove(object, "", &["status"]);
     remove(object, "/metadata", &SERVER_METADATA);
-    // `kubectl create` would store the whole manifest there, so the next `kubectl apply` would remove a PVC's volume name.
-    remove(
-        object,
-        ANNOTATIONS,
-        &["kubectl.kubernetes.io/last-applied-configuration"],
-    );
+    ownership::pack(object);
     if object["metadata"]["annotations"] == json!({}) {
         remove(object, "/metadata", &["annotations"]);
     }
@@ -90,11 +77,7 @@ fn prepare_resource(resource: &str, object: &mut Value) -> Option<ExportWarning>
         CRDS => {
             crd::convert_to_v1(object);
             let is_legacy = object["spec"]["preserveUnknownFields"] == true;
-            return Some(if is_legacy {
-                ExportWarning::LegacyDefinition
-            } else {
-                ExportWarning::Definition
-            });
+            return is_legacy.then_some(ExportWarning::LegacyDefinition);
         }
         // Both versions have the same fields.
         API_SERVICES => object["apiVersion"] = "apiregistration.k8s.io/v1".into(),
@@ -110,7 +93,8 @@ fn prepare_resource(resource: &str, object: &mut Value) -> Option<ExportWarning>
                     );
                 }
             }
-            return Some(ExportWarning::RunsAgain);
+            let is_active = object["spec"]["suspend"] != true;
+            return is_active.then_some(ExportWarning::RunsAgain);
         }
         "pods" => {
             remove(
