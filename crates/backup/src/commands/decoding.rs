@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use druid_backup_core::changes::Escaped;
 use druid_common::text;
-use druid_objects::{EncryptionKeys, ObjectProblem, Secrets};
+use druid_objects::{EncryptionKeys, ObjectProblem, Secrets, SizeLimit};
 use druid_upgrade::problem::Diagnostic as _;
 use thiserror::Error;
 
@@ -18,9 +18,12 @@ pub(super) struct DecodingArgs {
     /// The API server's configuration file for encryption at rest. Supports aescbc, aesgcm and secretbox.
     #[arg(long, value_name = "FILE")]
     encryption_provider_config: Option<PathBuf>,
-    /// Print the values and annotations of Secrets.
+    /// Print the values and annotations of Secrets, and of objects that were encrypted at rest.
     #[arg(long)]
     show_secrets: bool,
+    /// Also print the objects that need more than 64 MiB of memory.
+    #[arg(long)]
+    allow_large_objects: bool,
 }
 
 #[derive(Debug, Error)]
@@ -33,6 +36,7 @@ pub(super) struct ProviderConfigError {
 pub(super) struct Decoding {
     pub(super) keys: EncryptionKeys,
     pub(super) secrets: Secrets,
+    pub(super) limit: SizeLimit,
     command: &'static str,
     incomplete: u64,
 }
@@ -54,9 +58,15 @@ impl DecodingArgs {
         } else {
             Secrets::Hidden
         };
+        let limit = if self.allow_large_objects {
+            SizeLimit::Lifted
+        } else {
+            SizeLimit::Enforced
+        };
         Ok(Decoding {
             keys,
             secrets,
+            limit,
             command,
             incomplete: 0,
         })

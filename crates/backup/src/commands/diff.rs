@@ -139,9 +139,15 @@ fn compare(args: &Args, reader: &KeyReader, mut decoding: Decoding) -> Result<Ex
             [_, Some(_)] => ChangeKind::Changed,
             [_, None] => ChangeKind::Deleted,
         };
-        let patch = args
-            .patch
-            .then(|| druid_objects::patch(key, values, &decoding.keys, decoding.secrets));
+        let patch = args.patch.then(|| {
+            druid_objects::patch(
+                key,
+                values,
+                &decoding.keys,
+                decoding.secrets,
+                decoding.limit,
+            )
+        });
         let (patch, problems) = patch
             .map(|it| (Some(it.text), it.problems))
             .unwrap_or_default();

@@ -10,7 +10,7 @@ use druid_backup_core::point::Point;
 use druid_common::units::counted;
 use druid_etcd_format::mvcc::KeyValue;
 use druid_objects::{
-    Export, LabelSelector, ObjectKey, Query, QueryError, decode, remove_managed_fields,
+    Export, LabelSelector, ObjectKey, Query, QueryError, decode, metadata, remove_managed_fields,
 };
 use serde_json::Value;
 use thiserror::Error;
@@ -144,9 +144,14 @@ impl Request {
             let mut buffer = Vec::new();
             let record = keyspace.get(key, &mut buffer).map_err(|it| read = Err(it));
             Some(
-                decode(key, record.ok()??.value, &self.decoding.keys)
-                    .ok()?
-                    .object,
+                decode(
+                    key,
+                    record.ok()??.value,
+                    &self.decoding.keys,
+                    self.decoding.limit,
+                )
+                .ok()?
+                .object,
             )
         });
         let resolved = self.query.resolve(
@@ -202,12 +207,13 @@ impl Request {
     fn object(&mut self, name: &ObjectKey<'_>, record: &KeyValue<'_>) -> Option<Value> {
         let (key, args) = (record.key, &self.args);
         let is_table = args.output.is_none() && !args.export;
-        let mut decoded = match decode(key, record.value, &self.decoding.keys) {
+        let mut decoded = match decode(key, record.value, &self.decoding.keys, self.decoding.limit)
+        {
             Ok(decoded)
-                if args
-                    .selector
-                    .as_ref()
-                    .is_none_or(|it| it.matches(&decoded.object)) =>
+                if args.selector.as_ref().is_none_or(|selector| {
+                    metadata(key, record.value, &self.decoding.keys)
+                        .is_ok_and(|found| selector.matches(&found.labels))
+                }) =>
             {
                 decoded
             }
@@ -217,8 +223,9 @@ impl Request {
                 return (is_table && args.selector.is_none()).then_some(Value::Null);
             }
         };
+        let problems = std::mem::take(&mut decoded.problems);
         let object = if let Some(export) = &mut self.export {
-            let exported = export.add(name, decoded.object);
+            let exported = export.add(name, decoded);
             let exported = exported
                 .map_err(|it| self.decoding.report(key, &[it]))
                 .ok()?;
@@ -231,13 +238,13 @@ impl Request {
             exported.manifest?
         } else {
             decoded.object["metadata"]["resourceVersion"] = record.mod_revision.to_string().into();
-            self.decoding.secrets.redact(&mut decoded.object);
+            self.decoding.secrets.redact(&mut decoded);
             if !args.show_managed_fields {
                 remove_managed_fields(&mut decoded.object);
             }
             decoded.object
         };
-        self.decoding.report(key, &decoded.problems);
+        self.decoding.report(key, &problems);
         Some(object)
     }
 
