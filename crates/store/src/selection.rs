@@ -95,6 +95,14 @@ impl StoreSelection {
             .take_if(|_| self.flags.flags().provider.is_some())
     }
 
+    /// Returns the selection of another `STORE` with the same settings, unless the flags select the store.
+    pub fn with_store(&self, store: String) -> Option<Self> {
+        self.store.is_some().then(|| Self {
+            store: Some(store),
+            ..self.clone()
+        })
+    }
+
     /// Returns whether `STORE` selects standard input or output.
     pub fn is_pipe(&self) -> bool {
         self.spelled() == Some(PIPE)
