@@ -1,6 +1,7 @@
 //! End-to-end tests of `druid history` and `druid get`, and of the other backup commands on stores with timelines.
 
 mod forks;
+mod queries;
 
 use std::fs;
 use std::io::Read as _;

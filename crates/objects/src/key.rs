@@ -1,5 +1,8 @@
 //! Parses the etcd key of an object: `PREFIX/[GROUP/]RESOURCE/[NAMESPACE/]NAME`.
 
+use std::cmp::Reverse;
+use std::fmt;
+
 /// The resources that are stored under another name.
 const RENAMED: [(&str, &str); 6] = [
     ("controllers/", "replicationcontrollers"),
@@ -11,7 +14,7 @@ const RENAMED: [(&str, &str); 6] = [
 ];
 
 /// The API server's own state, which it does not serve.
-const INTERNAL: [&str; 3] = ["masterleases", "peerserverleases", "ranges"];
+pub(crate) const INTERNAL: [&str; 3] = ["masterleases", "peerserverleases", "ranges"];
 
 pub(crate) const CRDS: &str = "apiextensions.k8s.io/customresourcedefinitions";
 pub(crate) const API_SERVICES: &str = "apiregistration.k8s.io/apiservices";
@@ -55,11 +58,66 @@ impl<'a> ObjectKey<'a> {
         self.resource == CRDS
     }
 
+    /// Returns whether the deletion of this object also deletes its content: the objects in a namespace, or the
+    /// resources of a CRD.
+    pub fn has_content(&self) -> bool {
+        self.is_crd() || self.resource == "namespaces"
+    }
+
+    /// No name contains a slash, so the parts of such a key are not what they appear to be.
+    pub(crate) fn has_extra_segments(&self) -> bool {
+        self.name.contains('/')
+    }
+
     /// Returns the type as kubectl accepts it.
     pub fn type_name(&self) -> String {
         match self.resource.split_once('/') {
             Some((group, plural)) => format!("{plural}.{group}"),
             None => self.resource.to_owned(),
         }
+    }
+}
+
+/// The `--etcd-prefix` of each API server that is queried.
+#[derive(Clone, Debug)]
+pub struct Prefixes(Vec<String>);
+
+impl Prefixes {
+    pub fn new(prefixes: &[String]) -> Self {
+        let mut prefixes: Vec<_> = prefixes
+            .iter()
+            .map(|prefix| format!("/{}", prefix.trim_matches('/')))
+            .collect();
+
+        // One prefix can lie below another, and the longer one then applies.
+        prefixes.sort_by_key(|prefix| Reverse(prefix.len()));
+        Self(prefixes)
+    }
+
+    pub fn parse<'a>(&self, key: &'a [u8]) -> Option<ObjectKey<'a>> {
+        self.0
+            .iter()
+            .find_map(|prefix| ObjectKey::parse(prefix, key))
+    }
+
+    /// Returns the keys that the Namespace and the CRD of an object would have.
+    pub(crate) fn parent_keys(&self, object: &ObjectKey<'_>) -> Vec<String> {
+        let mut keys = Vec::new();
+        for prefix in &self.0 {
+            let prefix = prefix.trim_end_matches('/');
+            keys.push(format!("{prefix}/{CRDS}/{}", object.type_name()));
+            keys.extend(
+                object
+                    .namespace
+                    .map(|name| format!("{prefix}/namespaces/{name}")),
+            );
+        }
+        keys
+    }
+}
+
+impl fmt::Display for Prefixes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.join(", "))
     }
 }

@@ -33,7 +33,8 @@ pub enum QueryError {
     UnknownType(String),
 }
 
-#[derive(Clone, Debug)]
+/// The default selects every object.
+#[derive(Clone, Debug, Default)]
 pub struct Query {
     /// Empty for all types.
     types: Vec<TypeName>,
@@ -69,6 +70,21 @@ impl Query {
         &self.names
     }
 
+    /// Returns the flag that selects the namespaces.
+    pub fn scope(&self) -> String {
+        match &self.namespace {
+            Some(namespace) => format!("-n {namespace}"),
+            None => "-A".to_owned(),
+        }
+    }
+
+    /// Returns whether a type is not built in, or is a category that CRDs can join.
+    pub fn has_custom_types(&self) -> bool {
+        self.types
+            .iter()
+            .any(|wanted| wanted.text == "all" || wanted.resources.is_empty())
+    }
+
     pub fn needs(&self, key: &ObjectKey<'_>) -> bool {
         let may_be_custom = key.is_crd() || key.resource.contains('/') && self.is_in_scope(key);
         self.selects(key) || may_be_custom && !self.types.is_empty()
@@ -97,24 +113,23 @@ impl Query {
                 wanted.define(&crd);
             }
         }
-        for wanted in open {
+        for wanted in &mut open {
             // The resources of an aggregated API server have no CRD.
             for resource in &stored {
-                let (group, plural) = resource.split_once('/').unwrap_or(("", resource));
-                if wanted.is(group, plural) {
+                if wanted.is_plural_of(resource) {
                     wanted.resources.insert((*resource).to_owned());
                 }
             }
-            if wanted.resources.is_empty() {
-                return Err(QueryError::UnknownType(wanted.text.clone()));
-            }
         }
-        Ok(())
+
+        match open.iter().find(|wanted| wanted.resources.is_empty()) {
+            Some(unknown) => Err(QueryError::UnknownType(unknown.text.clone())),
+            None => Ok(()),
+        }
     }
 
     pub fn selects(&self, key: &ObjectKey<'_>) -> bool {
-        let matches =
-            |it: &TypeName| it.resources.contains(key.resource) || it.text == key.resource;
+        let matches = |wanted: &TypeName| wanted.matches(key.resource);
         self.is_in_scope(key) && (self.types.is_empty() || self.types.iter().any(matches))
     }
 
@@ -154,6 +169,19 @@ impl TypeName {
             }
         }
         parsed
+    }
+
+    /// A type that is not resolved, for example because its CRD is gone, matches by its plural name.
+    fn matches(&self, resource: &str) -> bool {
+        if self.resources.is_empty() {
+            return self.is_plural_of(resource);
+        }
+        self.resources.contains(resource) || self.text == resource
+    }
+
+    fn is_plural_of(&self, resource: &str) -> bool {
+        let (group, plural) = resource.split_once('/').unwrap_or(("", resource));
+        self.is(group, plural)
     }
 
     /// The version is ignored, because each object is stored in only one.

@@ -34,21 +34,40 @@ pub struct Burst {
     pub deletions: u64,
     /// The longest common prefix of the deleted keys.
     pub prefix: Escaped,
-    /// The last revision before the burst.
+    /// The last revision before any of the deletions began.
     pub restore_revision: Revision,
+    /// The change after `restore_revision`, unless that is the first deletion.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deletion_start: Option<DeletionStart>,
+}
+
+/// The change that marked a Kubernetes object for deletion.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct DeletionStart {
+    pub key: Escaped,
+    pub revision: Revision,
+    pub time: Timestamp,
+    /// Whether a change that was not read may have set the mark.
+    #[serde(skip)]
+    pub may_be_earlier: bool,
 }
 
 impl Burst {
-    fn of(entry: &Entry) -> Self {
+    fn from_deletion(entry: &Entry, time: Timestamp, start: Option<DeletionStart>) -> Self {
+        let began = start
+            .as_ref()
+            .map_or(entry.revision, |start| start.revision);
+
         Self {
             timeline: entry.timeline,
             first: entry.revision,
             last: entry.revision,
-            started: entry.time,
-            ended: entry.time,
+            started: time,
+            ended: time,
             deletions: 1,
             prefix: entry.key.clone(),
-            restore_revision: Revision::new(entry.revision.get() - 1).unwrap_or(Revision::FIRST),
+            restore_revision: Revision::new(began.get() - 1).unwrap_or(Revision::FIRST),
+            deletion_start: start,
         }
     }
 
@@ -63,8 +82,15 @@ impl Burst {
 fn append(burst: &mut Option<Burst>, later: Option<Burst>) {
     match (burst.as_mut(), later) {
         (Some(burst), Some(later)) => {
-            (burst.last, burst.ended) = (later.last, later.ended);
+            burst.last = later.last;
+            burst.ended = later.ended;
             burst.deletions += later.deletions;
+
+            if later.restore_revision < burst.restore_revision {
+                burst.restore_revision = later.restore_revision;
+                burst.deletion_start = later.deletion_start;
+            }
+
             let common = burst
                 .prefix
                 .0
@@ -100,22 +126,32 @@ impl Bursts {
         }
     }
 
-    pub fn push(&mut self, entry: &Entry) {
-        if entry.operation == Operation::Put {
+    /// `start` is the earlier change with which a deletion began, if there is one.
+    pub fn push(&mut self, entry: &Entry, start: Option<DeletionStart>) {
+        let Entry {
+            operation: Operation::Delete,
+            time: Some(time),
+            ..
+        } = *entry
+        else {
             return;
-        }
+        };
+
         if let Some(current) = &self.current {
             if current.timeline != entry.timeline
-                || entry.time.duration_since(current.ended) > BURST_PAUSE
+                || time.duration_since(current.ended) > BURST_PAUSE
             {
                 self.pause();
             } else if entry.revision > current.last
-                && entry.time.duration_since(current.started) >= INTERVAL
+                && time.duration_since(current.started) >= INTERVAL
             {
                 self.end_interval();
             }
         }
-        append(&mut self.current, Some(Burst::of(entry)));
+        append(
+            &mut self.current,
+            Some(Burst::from_deletion(entry, time, start)),
+        );
     }
 
     fn end_interval(&mut self) {

@@ -4,7 +4,7 @@ use druid_etcd_format::Revision;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::{Escaped, Slice};
+use super::Escaped;
 use crate::delta::{Change, Event};
 use crate::timeline::TimelineId;
 
@@ -13,8 +13,8 @@ use crate::timeline::TimelineId;
 pub struct Entry {
     pub timeline: TimelineId,
     pub revision: Revision,
-    /// When the sidecar received the first event of the revision.
-    pub time: Timestamp,
+    /// When the sidecar received the first event of the revision. A full snapshot records no times.
+    pub time: Option<Timestamp>,
     #[serde(rename = "type")]
     pub operation: Operation,
     pub key: Escaped,
@@ -27,49 +27,67 @@ pub enum Operation {
     Delete,
 }
 
-/// A key prefix and a period. Timestamps can step back, so the period is a range of revisions: it starts with the first
-/// revision at or after `since` and, like a restore, ends before the first revision after `until`.
+/// The bounds of a history. Timestamps can step back, so times also stand for a range of revisions: it starts with the
+/// first revision at or after `since` and, like a restore, ends before the first revision after `until`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Period {
+    pub since: Option<Timestamp>,
+    pub until: Option<Timestamp>,
+    /// Exclusive, because the state at a revision includes its changes.
+    pub from_revision: Option<Revision>,
+    pub to_revision: Option<Revision>,
+}
+
+impl Period {
+    pub fn includes(&self, revision: Revision) -> bool {
+        self.from_revision.is_none_or(|from| from < revision)
+            && self.to_revision.is_none_or(|to| revision <= to)
+    }
+}
+
+/// Selects the events of a period.
 #[derive(Clone, Debug)]
 pub struct Filter {
-    prefix: Vec<u8>,
-    since: Option<Timestamp>,
-    until: Option<Timestamp>,
+    period: Period,
     /// The latest revision and its first timestamp. etcd-backup-restore stamps each event of a transaction separately.
     latest: Option<(Revision, Timestamp)>,
+    has_started: bool,
     has_ended: bool,
 }
 
 impl Filter {
-    pub fn new(prefix: Vec<u8>, since: Option<Timestamp>, until: Option<Timestamp>) -> Self {
+    pub fn new(period: Period) -> Self {
         Self {
-            prefix,
-            since,
-            until,
+            period,
             latest: None,
+            has_started: false,
             has_ended: false,
         }
     }
 
-    /// Returns whether the end of the period was passed.
+    /// Returns whether the time at the end of the period was passed.
     pub fn has_ended(&self) -> bool {
         self.has_ended
     }
 
-    /// Returns the entry for an event that matches. Must be called for every event, in order.
-    pub fn apply(&mut self, slice: &Slice, event: &Event<'_>) -> Option<Entry> {
-        if !slice.revisions.contains(&event.revision) {
+    /// Returns the entry for an event of the period. Must be called for every event of a slice, in order.
+    pub fn apply(&mut self, timeline: TimelineId, event: &Event<'_>) -> Option<Entry> {
+        self.latest
+            .take_if(|(revision, _)| *revision != event.revision);
+        let (revision, time) = *self.latest.get_or_insert((event.revision, event.time));
+
+        self.has_started |= self.period.since.is_none_or(|since| since <= time);
+        self.has_ended |= self.period.until.is_some_and(|until| time > until);
+        let is_in_period = self.has_started && !self.has_ended && self.period.includes(revision);
+
+        // A revision bump writes the empty key.
+        if !is_in_period || event.key.is_empty() {
             return None;
         }
-        self.latest.take_if(|it| it.0 != event.revision);
-        let (revision, time) = *self.latest.get_or_insert((event.revision, event.time));
-        self.since.take_if(|since| *since <= time);
-        self.has_ended |= self.until.is_some_and(|until| time > until);
-        // A revision bump writes the empty key.
-        let is_wanted = !event.key.is_empty() && event.key.starts_with(&self.prefix);
-        (is_wanted && self.since.is_none() && !self.has_ended).then(|| Entry {
-            timeline: slice.timeline,
+        Some(Entry {
+            timeline,
             revision,
-            time,
+            time: Some(time),
             operation: match event.change {
                 Change::Put { .. } => Operation::Put,
                 Change::Delete => Operation::Delete,

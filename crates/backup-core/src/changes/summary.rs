@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
 use serde::Serialize;
 
 use super::bursts::BURST_PAUSE;
-use super::{Burst, Bursts, Note};
+use super::{Burst, Bursts, Note, Operation, Period};
 use crate::listing::Listing;
 use crate::point::ranges;
 use crate::restorable::ReadSoFar;
@@ -51,6 +50,13 @@ impl Summary {
         }
     }
 
+    pub fn count(&mut self, operation: Operation) {
+        match operation {
+            Operation::Put => self.puts += 1,
+            Operation::Delete => self.deletions += 1,
+        }
+    }
+
     pub fn add_notes(&mut self, notes: impl IntoIterator<Item = Note>) {
         for detail in notes {
             self.intact &= !detail.is_fault();
@@ -67,7 +73,7 @@ impl Summary {
         bursts: Bursts,
         listing: &Listing,
         known: &ReadSoFar,
-        since: Option<Timestamp>,
+        period: Period,
     ) {
         let (bursts, omitted) = bursts.finish();
         self.omitted_bursts = omitted;
@@ -84,10 +90,24 @@ impl Summary {
                 in_restorable_range: restorable
                     .iter()
                     .any(|it| (it.first..=it.last).contains(&before)),
-                may_start_earlier: follows_gap
-                    || since.is_some_and(|it| burst.started.duration_since(it) < BURST_PAUSE),
+                may_start_earlier: follows_gap || may_precede_period(&burst, period),
                 burst,
             });
         }
     }
+}
+
+fn may_precede_period(burst: &Burst, period: Period) -> bool {
+    let is_near_since = period
+        .since
+        .is_some_and(|since| burst.started.duration_since(since) < BURST_PAUSE);
+    let is_at_first_revision = period
+        .from_revision
+        .is_some_and(|from| burst.restore_revision <= from);
+    let has_older_mark = burst
+        .deletion_start
+        .as_ref()
+        .is_some_and(|start| start.may_be_earlier);
+
+    is_near_since || is_at_first_revision || has_older_mark
 }

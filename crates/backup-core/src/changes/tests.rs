@@ -68,7 +68,20 @@ fn only_gaps_that_no_full_snapshot_explains_are_holes() {
 }
 
 #[test]
-fn ancestors_are_read_up_to_the_fork_and_a_bump_is_no_gap() {
+fn revision_range_reads_only_its_deltas_and_reports_only_its_holes() {
+    let listing = listing(&[(0, 1), (2, 5), (6, 9), (14, 15)]);
+    let walk = |from, to| {
+        let range = Walk::new(&listing, None).between(Revision::new(from), Revision::new(to));
+        walked(range, 0)
+    };
+
+    assert_eq!(walk(6, 8), (vec![(7, 8)], vec![]));
+    assert_eq!(walk(13, 99), (vec![(14, 15)], vec![]));
+    assert!(matches!(walk(9, 11).1[..], [Note::Hole { first: 10, .. }]));
+}
+
+/// Returns a store whose cluster was restored to revision 3, and bumped to revision 100.
+fn restored_listing() -> Listing {
     let listing = listing(&[(0, 1), (2, 5), (6, 9), (0, 100), (101, 102)]);
     let author = Author {
         origin: None,
@@ -90,7 +103,41 @@ fn ancestors_are_read_up_to_the_fork_and_a_bump_is_no_gap() {
         placement,
         &author,
     );
-    let listing = listing.with_timelines([child]);
+    listing.with_timelines([child])
+}
+
+#[test]
+fn earlier_states_skip_the_revisions_that_a_restore_has_abandoned() {
+    let listing = &restored_listing();
+    let ancestry = Ancestry {
+        listing,
+        timeline: listing.timeline().id,
+    };
+    let on_parent = |number| Position {
+        timeline: TimelineId::INITIAL,
+        revision: revision(number),
+    };
+
+    assert_eq!(
+        ancestry.state_before(revision(102)).unwrap().revision,
+        revision(101)
+    );
+    assert_eq!(ancestry.state_before(revision(100)), Some(on_parent(3)));
+    assert_eq!(ancestry.state_before(revision(1)), None);
+
+    assert_eq!(ancestry.gap(revision(3), revision(100)), None);
+    assert_eq!(
+        ancestry.gap(revision(3), revision(102)),
+        Some(revision(101)..=revision(101))
+    );
+
+    assert_eq!(ancestry.last_revision_until(on_parent(2)), revision(2));
+    assert_eq!(ancestry.last_revision_until(on_parent(8)), revision(3));
+}
+
+#[test]
+fn ancestors_are_read_up_to_the_fork_and_a_bump_is_no_gap() {
+    let listing = restored_listing();
     let (read, notes) = walked(Walk::new(&listing, None), 0);
     assert_eq!(read, [(2, 3), (101, 102)]);
     assert!(matches!(notes[..], [Note::Fork { .. }]), "{notes:?}");
@@ -100,7 +147,6 @@ fn ancestors_are_read_up_to_the_fork_and_a_bump_is_no_gap() {
 
 /// Applies a filter to deletions, each a revision, a second and a key.
 fn deletions(mut filter: Filter, events: &[(i64, i64, &str)]) -> Vec<Entry> {
-    let slice = Walk::new(&listing(&[(2, 999)]), None).next_slice().unwrap();
     let entry = |(number, second, key): &(i64, i64, &str)| {
         let event = Event {
             key: key.as_bytes(),
@@ -109,14 +155,18 @@ fn deletions(mut filter: Filter, events: &[(i64, i64, &str)]) -> Vec<Entry> {
             time: time(*second),
             is_late: false,
         };
-        filter.apply(&slice, &event)
+        filter.apply(TimelineId::INITIAL, &event)
     };
     events.iter().filter_map(entry).collect()
 }
 
 #[test]
 fn period_is_a_range_of_whole_revisions() {
-    let filter = Filter::new(Vec::new(), Some(time(10)), Some(time(20)));
+    let filter = Filter::new(Period {
+        since: Some(time(10)),
+        until: Some(time(20)),
+        ..Period::default()
+    });
     let events = [
         (2, 9, "a"),
         (2, 10, "b"),
@@ -145,8 +195,8 @@ fn pause_ends_a_burst_and_the_largest_bursts_are_kept() {
     ];
     events.extend((10..70).flat_map(|it| [(it, it * 20, "/a"), (it, it * 20, "/b")]));
     let mut found = Bursts::new(2);
-    for entry in deletions(Filter::new(Vec::new(), None, None), &events) {
-        found.push(&entry);
+    for entry in deletions(Filter::new(Period::default()), &events) {
+        found.push(&entry, None);
     }
     let (found, omitted) = found.finish();
     assert_eq!((found.len(), omitted), (bursts::MAX_BURSTS, 11));
@@ -171,8 +221,8 @@ fn surge_above_steady_deletions_is_its_own_burst() {
         }
     }
     let mut found = Bursts::new(5);
-    for entry in deletions(Filter::new(Vec::new(), None, None), &events) {
-        found.push(&entry);
+    for entry in deletions(Filter::new(Period::default()), &events) {
+        found.push(&entry, None);
     }
     let surge = &found.finish().0[1];
     assert_eq!(

@@ -33,6 +33,10 @@ pub enum Note {
         "revisions {first} to {last} are not listed: their delta snapshots were garbage collected or never taken"
     )]
     Collected { first: i64, last: i64 },
+    #[error(
+        "etcd has compacted revision {revision}, so only the last change of each remaining key is listed up to there"
+    )]
+    Compacted { revision: Revision },
     #[error("revisions {first} to {last} are missing before {next}")]
     Hole { first: i64, last: i64, next: String },
     #[error("{object} is corrupt and was skipped: {why}")]
@@ -60,7 +64,10 @@ impl Note {
     pub fn is_fault(&self) -> bool {
         match self {
             Self::Hole { .. } | Self::Damaged { .. } | Self::Conflict(_) => true,
-            Self::Collected { .. } | Self::Fork { .. } | Self::NoRecord { .. } => false,
+            Self::Collected { .. }
+            | Self::Compacted { .. }
+            | Self::Fork { .. }
+            | Self::NoRecord { .. } => false,
         }
     }
 }
@@ -153,7 +160,9 @@ pub struct Walk {
 impl Walk {
     /// Walks to the end of the selected timeline. Deltas from before `since` are skipped.
     pub fn new(listing: &Listing, since: Option<Timestamp>) -> Self {
-        let (mut segments, mut left_at) = (Vec::new(), None);
+        let mut segments = Vec::new();
+        let mut left_at = None;
+
         for timeline in listing.timelines().lineage(listing.timeline().id) {
             segments.push(Segment::new(&listing.on(timeline.id), left_at));
             let Some(fork) = timeline.fork_revision() else {
@@ -166,6 +175,21 @@ impl Walk {
             since,
             notes: Vec::new(),
         }
+    }
+
+    /// Limits the walk to the revisions after `from` and up to `to`. A gap outside them is not reported.
+    #[must_use]
+    pub fn between(mut self, from: Option<Revision>, to: Option<Revision>) -> Self {
+        for segment in &mut self.segments {
+            if let Some(from) = from {
+                segment.reached = segment.reached.max(from);
+                segment.has_started = segment.deltas.iter().any(|(start, _)| *start <= from);
+            }
+            if let Some(to) = to {
+                segment.last = segment.last.min(to);
+            }
+        }
+        self
     }
 
     /// Returns the timelines that remain to be read.
@@ -199,7 +223,7 @@ impl Walk {
                 self.notes.push(segment.gap(start, &object));
             }
             (segment.reached, segment.has_started) = (last, true);
-            if !is_skipped {
+            if !is_skipped && first <= last {
                 return Some(Slice {
                     timeline: segment.timeline,
                     object,

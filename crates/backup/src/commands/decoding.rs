@@ -1,12 +1,14 @@
 //! The flags and the problem reports of the commands that decode Kubernetes objects.
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use druid_backup_core::changes::Escaped;
 use druid_common::text;
+use druid_common::units::counted;
 use druid_objects::{EncryptionKeys, ObjectProblem, Secrets, SizeLimit};
-use druid_upgrade::problem::Diagnostic as _;
+use druid_upgrade::problem::Diagnostic;
 use thiserror::Error;
 
 use super::output;
@@ -14,10 +16,16 @@ use super::output;
 const EXIT_INCOMPLETE: u8 = 2;
 
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct DecodingArgs {
+pub(super) struct ProviderConfigArg {
     /// The API server's configuration file for encryption at rest. Supports aescbc, aesgcm and secretbox.
     #[arg(long, value_name = "FILE")]
     encryption_provider_config: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct DecodingArgs {
+    #[command(flatten)]
+    provider_config: ProviderConfigArg,
     /// Print the values and annotations of Secrets, and of objects that were encrypted at rest.
     #[arg(long)]
     show_secrets: bool,
@@ -37,22 +45,30 @@ pub(super) struct Decoding {
     pub(super) keys: EncryptionKeys,
     pub(super) secrets: Secrets,
     pub(super) limit: SizeLimit,
-    command: &'static str,
-    incomplete: u64,
+}
+
+impl ProviderConfigArg {
+    pub(super) fn load(&self) -> Result<EncryptionKeys, ProviderConfigError> {
+        match &self.encryption_provider_config {
+            Some(path) => read_keys(path),
+            None => Ok(EncryptionKeys::default()),
+        }
+    }
+}
+
+fn read_keys(path: &Path) -> Result<EncryptionKeys, ProviderConfigError> {
+    let refuse = |why: &dyn ToString| ProviderConfigError {
+        path: path.to_owned(),
+        why: why.to_string(),
+    };
+
+    let content = text::read(path).map_err(|error| refuse(&error))?;
+    let configuration = text::kubernetes_yaml(&content).map_err(|error| refuse(&error))?;
+    EncryptionKeys::parse(&configuration).map_err(|error| refuse(&error))
 }
 
 impl DecodingArgs {
-    pub(super) fn load(&self, command: &'static str) -> Result<Decoding, ProviderConfigError> {
-        let parse = |path: &PathBuf| {
-            let configuration =
-                text::kubernetes_yaml(&text::read(path).map_err(|it| it.to_string())?)
-                    .map_err(|it| it.to_string())?;
-            EncryptionKeys::parse(&configuration).map_err(|it| it.to_string())
-        };
-        let keys = match self.encryption_provider_config.clone() {
-            Some(path) => parse(&path).map_err(|why| ProviderConfigError { path, why })?,
-            None => EncryptionKeys::default(),
-        };
+    pub(super) fn load(&self) -> Result<Decoding, ProviderConfigError> {
         let secrets = if self.show_secrets {
             Secrets::Shown
         } else {
@@ -63,37 +79,95 @@ impl DecodingArgs {
         } else {
             SizeLimit::Enforced
         };
+
         Ok(Decoding {
-            keys,
+            keys: self.provider_config.load()?,
             secrets,
             limit,
-            command,
-            incomplete: 0,
         })
     }
 }
 
-impl Decoding {
-    pub(super) fn report(&mut self, key: &[u8], problems: &[ObjectProblem]) {
-        self.incomplete += u64::from(!problems.is_empty());
-        for problem in problems {
-            let key = Escaped(key.to_vec());
-            output::warn(
-                self.command,
-                &format!("{key}: {}; {}", problem.problem(), problem.remedy()),
-            );
+/// Reports on standard error what a result lacks.
+pub(super) struct Problems {
+    command: &'static str,
+    incomplete_keys: u64,
+    lacks_unknown_keys: bool,
+    /// The keys that share a message.
+    groups: BTreeMap<String, KeyGroup>,
+}
+
+struct KeyGroup {
+    first: Escaped,
+    others: u64,
+}
+
+impl Problems {
+    pub(super) fn new(command: &'static str) -> Self {
+        Self {
+            command,
+            incomplete_keys: 0,
+            lacks_unknown_keys: false,
+            groups: BTreeMap::new(),
         }
     }
 
-    /// Reports an incomplete result, and returns its exit code.
-    pub(super) fn finish(&self) -> Option<ExitCode> {
-        (self.incomplete > 0).then(|| {
-            let keys = druid_common::units::counted(self.incomplete, "key");
-            output::warn(
-                self.command,
-                &format!("the result is incomplete for {keys}"),
-            );
-            EXIT_INCOMPLETE.into()
-        })
+    pub(super) fn report(&mut self, key: &[u8], problems: &[ObjectProblem]) {
+        self.incomplete_keys += u64::from(!problems.is_empty());
+
+        for problem in problems {
+            let key = Escaped(key.to_vec());
+            output::warn(self.command, &format!("{key}: {}", describe(problem)));
+        }
     }
+
+    /// Reports all keys that have the same problem in one message, at the end.
+    pub(super) fn report_grouped(&mut self, key: &[u8], problem: &impl Diagnostic) {
+        self.incomplete_keys += 1;
+        self.add_to_group(key, describe(problem));
+    }
+
+    /// Like [`Self::report_grouped`], but the result still counts as complete.
+    pub(super) fn warn_grouped(&mut self, key: &[u8], problem: &impl Diagnostic) {
+        self.add_to_group(key, format!("warning: {}", describe(problem)));
+    }
+
+    /// Reports a problem that may affect any key.
+    pub(super) fn report_general(&mut self, problem: &impl Diagnostic) {
+        self.lacks_unknown_keys = true;
+        output::warn(self.command, &describe(problem));
+    }
+
+    fn add_to_group(&mut self, key: &[u8], message: String) {
+        self.groups
+            .entry(message)
+            .and_modify(|group| group.others += 1)
+            .or_insert_with(|| KeyGroup {
+                first: Escaped(key.to_vec()),
+                others: 0,
+            });
+    }
+
+    /// Prints the remaining messages, and returns the exit code of an incomplete result.
+    pub(super) fn finish(self) -> Option<ExitCode> {
+        for (message, KeyGroup { first, others }) in self.groups {
+            let keys = match others {
+                0 => first.to_string(),
+                _ => format!("{first} and {}", counted(others, "other key")),
+            };
+            output::warn(self.command, &format!("{keys}: {message}"));
+        }
+
+        let verdict = match self.incomplete_keys {
+            0 if self.lacks_unknown_keys => "the result may be incomplete".to_owned(),
+            0 => return None,
+            count => format!("the result is incomplete for {}", counted(count, "key")),
+        };
+        output::warn(self.command, &verdict);
+        Some(EXIT_INCOMPLETE.into())
+    }
+}
+
+fn describe(problem: &impl Diagnostic) -> String {
+    format!("{}; {}", problem.problem(), problem.remedy())
 }

@@ -1,52 +1,58 @@
-//! `druid diff`: compares two states of a backup store. Each state is replayed separately, so the deltas between them
-//! may have been garbage collected.
+//! `druid diff`: compares two states of a backup store, or two backups. Each state is replayed separately, so the deltas
+//! between them may have been garbage collected.
 
-use std::ffi::OsString;
-use std::io::{self, BufWriter, Write};
-use std::os::unix::ffi::OsStrExt as _;
+mod print;
+
 use std::process::ExitCode;
 
-use druid_backup_core::changes::{Escaped, unescape};
-use druid_backup_core::point::{Point, Target};
-use druid_common::output::Stdout;
+use druid_backup_core::changes::Escaped;
+use druid_backup_core::point::Target;
 use druid_common::text::time;
 use druid_etcd_format::Revision;
-use druid_upgrade::problem::{Diagnostic, Problem};
-use druid_util::lines::escape_json;
+use druid_etcd_format::mvcc::KeyValue;
+use druid_objects::{QueryError, patch};
+use druid_upgrade::problem::Diagnostic;
 use jiff::Timestamp;
-use serde::Serialize;
-use serde_json::json;
 use thiserror::Error;
 
-use super::decoding::{Decoding, DecodingArgs, ProviderConfigError};
+use self::print::{ChangeKind, KeyChange, Printer};
+use super::decoding::{Decoding, DecodingArgs, Problems, ProviderConfigError};
 use super::key_reader::{KeyReadError, KeyReader, KeyReaderArgs};
 use super::output::{self, Format};
 use super::restore::target::{revision, target};
+use super::selection::{KeyArgs, KeySelection, ResolveError, allow_argument_after_store_flags};
+use crate::restore::keyspace::{Keep, Keyspace};
 
-/// List the keys that were added, changed and deleted between two revisions or times.
+const COMMAND: &str = "diff";
+
+/// List the keys that were added, changed and deleted between two revisions, times or snapshot files.
 ///
 /// Compares the two states that `druid restore` would produce, so a key that has the same value in both is not listed.
-/// A re-encrypted value counts as changed. No etcd is required, and values are printed only with --patch. Without
-/// --prefix, the temporary directory needs twice the space.
+/// A re-encrypted value counts as changed. No etcd is required, and values are printed only with --patch. To compare all
+/// keys, the temporary directory needs twice the space.
+///
+/// Without --from-revision and --from-time, the argument after STORE is a second, later snapshot file or backup store.
 #[derive(Clone, Debug, clap::Args)]
+#[command(mut_args = allow_argument_after_store_flags)]
+#[command(mut_args = add_until_alias)]
 #[command(after_long_help = "\
 Exit codes: 0 success, with or without differences, 1 a revision could not be read, 2 a patch is missing or incomplete.
 
 Examples:
   druid diff /backups/etcd-main --from-revision 4700 --to-revision 4711
-  druid diff s3://bucket/etcd-main --from-time '1h ago' --prefix /registry/configmaps/shop/ --patch")]
+  druid diff s3://bucket/etcd-main cm -n shop --since '1h ago' --patch
+  druid diff monday.db tuesday.db --prefix /config/")]
 pub struct Args {
     #[command(flatten)]
     source: KeyReaderArgs,
     /// Compare with the state at this earlier revision, including its changes.
-    #[arg(long, value_name = "N", value_parser = revision, required_unless_present = "from_time")]
+    #[arg(long, value_name = "N", value_parser = revision, required_unless_present_any = ["from_time", "types"])]
     from_revision: Option<Revision>,
     /// Compare with the state at this earlier time.
-    #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "from_revision")]
+    #[arg(long, visible_alias = "since", value_name = "TIME", value_parser = time, conflicts_with = "from_revision")]
     from_time: Option<Timestamp>,
-    /// Compare only keys that start with this prefix. Default: all keys.
-    #[arg(long, value_name = "PREFIX")]
-    prefix: Option<OsString>,
+    #[command(flatten)]
+    keys: KeyArgs,
     /// Show a unified diff of each value. Kubernetes objects are shown as YAML without managedFields.
     #[arg(long, short)]
     patch: bool,
@@ -57,163 +63,164 @@ pub struct Args {
     output: Format,
 }
 
+fn add_until_alias(argument: clap::Arg) -> clap::Arg {
+    if argument.get_id() == "to_time" {
+        argument.visible_alias("until")
+    } else {
+        argument
+    }
+}
+
 #[derive(Debug, Error)]
 enum Error {
     #[error(
         "the comparison starts at revision {0}, which is after its end at revision {1}; swap the two values"
     )]
     Reversed(Revision, Revision),
+    #[error("specify the start of the comparison with --from-revision or --from-time")]
+    NoStart,
+    #[error("without --from-revision or --from-time, the second argument is the later backup: {0}")]
+    SecondBackup(KeyReadError),
+    #[error(transparent)]
+    Query(#[from] QueryError),
+    #[error(transparent)]
+    Resolve(#[from] ResolveError),
     #[error(transparent)]
     Config(#[from] ProviderConfigError),
     #[error(transparent)]
     Read(#[from] KeyReadError),
 }
 
-/// An element of `changes` in the JSON output.
-#[derive(Serialize)]
-struct KeyChange {
-    #[serde(rename = "type")]
-    kind: ChangeKind,
-    key: Escaped,
-    /// The last change. Unknown for a compacted deletion.
-    revision: Option<Revision>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    patch: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    problems: Vec<Problem>,
-}
-
-#[derive(Clone, Copy, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum ChangeKind {
-    Added,
-    Changed,
-    Deleted,
-}
-
 pub async fn run(args: Args) -> ExitCode {
-    let result = async {
-        let decoding = args.decoding.load("diff")?;
-        args.source
-            .clone()
-            .open("diff", move |it| compare(&args, &it, decoding))
-            .await?
-    };
-    result
+    open(args)
         .await
-        .unwrap_or_else(|error: Error| output::fail("diff", &error))
+        .unwrap_or_else(|error| output::fail(COMMAND, &error))
 }
 
-fn compare(args: &Args, reader: &KeyReader, mut decoding: Decoding) -> Result<ExitCode, Error> {
-    let prefix = unescape(args.prefix.as_deref().unwrap_or_default().as_bytes());
-    let read = |target: Target| reader.read(target, &|key| key.starts_with(&prefix));
-    let (from, earlier) = read(target(args.from_revision, args.from_time))?;
-    let (to, later) = read(args.source.target.target())?;
-    // Only the replay resolves a time to a revision.
-    if from.timeline == to.timeline && from.revision > to.revision {
-        return Err(Error::Reversed(from.revision, to.revision));
-    }
-    let mut keys: Vec<_> = earlier.keys().chain(later.keys()).collect();
-    keys.sort();
-    keys.dedup();
-    if keys.is_empty() && !prefix.is_empty() {
-        let prefix = Escaped(prefix);
-        output::warn(
-            "diff",
-            &format!("warning: no key starts with {prefix} at either revision; check --prefix"),
-        );
-    }
-    let mut printer = Printer {
-        out: BufWriter::new(Stdout),
-        format: args.output,
-        counts: [0; 3],
+async fn open(mut args: Args) -> Result<ExitCode, Error> {
+    let mut words = args.keys.objects.words(&mut args.source.store);
+    let source = &args.source;
+
+    let from = target(args.from_revision, args.from_time);
+    let second_store = if from == Target::Latest && !words.is_empty() {
+        Some(
+            source
+                .store
+                .with_store(words.remove(0))
+                .ok_or(Error::NoStart)?,
+        )
+    } else {
+        None
     };
-    let [mut one, mut other] = [Vec::new(), Vec::new()];
-    for key in keys {
-        let before = earlier.get(key, &mut one).map_err(KeyReadError::from)?;
-        let after = later.get(key, &mut other).map_err(KeyReadError::from)?;
-        let values = [before, after].map(|it| it.map(|it| it.value));
-        let kind = match values {
-            [before, after] if before == after => continue,
-            [None, _] => ChangeKind::Added,
-            [_, Some(_)] => ChangeKind::Changed,
-            [_, None] => ChangeKind::Deleted,
-        };
-        let patch = args.patch.then(|| {
-            druid_objects::patch(
-                key,
-                values,
-                &decoding.keys,
-                decoding.secrets,
-                decoding.limit,
-            )
-        });
-        let (patch, problems) = patch
-            .map(|it| (Some(it.text), it.problems))
-            .unwrap_or_default();
-        decoding.report(key, &problems);
-        let change = KeyChange {
-            kind,
-            key: Escaped(key.to_vec()),
-            revision: later.index.get(key).map(|it| it.revision),
-            patch,
-            problems: problems.iter().map(Diagnostic::problem).collect(),
-        };
-        if printer.change(&change).is_err() {
-            break;
-        }
+    let comparison = Comparison {
+        from,
+        to: source.target.target(),
+        selection: args.keys.parse(&words)?,
+        decoding: args.decoding.load()?,
+        shows_patches: args.patch,
+        format: args.output,
+    };
+
+    let mut second = None;
+    if let Some(store) = second_store {
+        // Like the other flags of the target, --timeline applies to the later backup.
+        let timeline = args.source.target.timeline.take();
+        let opened = KeyReader::open(COMMAND, &store, &args.source.temp_dir, timeline).await;
+        second = Some(opened.map_err(Error::SecondBackup)?);
     }
-    // `exit::after_output` reports a failure.
-    let _ = printer.finish(from, to);
-    Ok(decoding.finish().unwrap_or(ExitCode::SUCCESS))
+    args.source
+        .open(COMMAND, move |first| {
+            comparison.run(&first, second.as_ref())
+        })
+        .await?
 }
 
-struct Printer {
-    out: BufWriter<Stdout>,
+struct Comparison {
+    from: Target,
+    to: Target,
+    selection: KeySelection,
+    decoding: Decoding,
+    shows_patches: bool,
     format: Format,
-    /// The number of added, changed and deleted keys.
-    counts: [u64; 3],
 }
 
-impl Printer {
-    fn change(&mut self, change: &KeyChange) -> io::Result<()> {
-        let separator = if self.counts == [0; 3] {
-            r#"{"changes":["#
-        } else {
-            ","
-        };
-        let [added, changed, deleted] = &mut self.counts;
-        let (kind, count) = match change.kind {
-            ChangeKind::Added => ("added", added),
-            ChangeKind::Changed => ("changed", changed),
-            ChangeKind::Deleted => ("deleted", deleted),
-        };
-        *count += 1;
-        let patch = change.patch.as_deref().unwrap_or_default();
-        match self.format {
-            Format::Text => write!(self.out, "{kind:7}  {}\n{patch}", change.key),
-            Format::Json => {
-                let line = escape_json(&json!(change).to_string());
-                write!(self.out, "{separator}\n{line}")
+impl Comparison {
+    fn run(mut self, first: &KeyReader, second: Option<&KeyReader>) -> Result<ExitCode, Error> {
+        let filter = |record: &KeyValue<'_>| Keep::value_if(self.selection.needs(record.key));
+        let earlier = first.read(self.from, &filter)?;
+        let later = second.unwrap_or(first).read(self.to, &filter)?;
+
+        // Only the replay resolves a time to a revision.
+        let is_one_history = second.is_none() && earlier.point.timeline == later.point.timeline;
+        if is_one_history && earlier.point.revision > later.point.revision {
+            return Err(Error::Reversed(
+                earlier.point.revision,
+                later.point.revision,
+            ));
+        }
+
+        self.selection
+            .objects
+            .resolve(&[&earlier, &later], &self.decoding.keys)?;
+        Ok(self.print(&earlier, &later)?)
+    }
+
+    fn print(&self, earlier: &Keyspace, later: &Keyspace) -> Result<ExitCode, KeyReadError> {
+        let mut keys: Vec<_> = earlier.keys().chain(later.keys()).collect();
+        keys.sort();
+        keys.dedup();
+        keys.retain(|key| self.selection.selects(key));
+        if keys.is_empty()
+            && let Some(warning) = self.selection.mismatch_warning("at either revision")
+        {
+            output::warn(COMMAND, &warning);
+        }
+
+        let mut printer = Printer::new(self.format);
+        let mut problems = Problems::new(COMMAND);
+        let mut earlier_buffer = Vec::new();
+        let mut later_buffer = Vec::new();
+
+        for key in keys {
+            let before = earlier
+                .get(key, &mut earlier_buffer)?
+                .map(|record| record.value);
+            let after = later
+                .get(key, &mut later_buffer)?
+                .map(|record| record.value);
+            let kind = match (before, after) {
+                _ if before == after => continue,
+                (None, _) => ChangeKind::Added,
+                (_, Some(_)) => ChangeKind::Changed,
+                (_, None) => ChangeKind::Deleted,
+            };
+
+            let mut change = KeyChange {
+                kind,
+                key: Escaped(key.to_vec()),
+                revision: later.lifecycle(key).map(|lifecycle| lifecycle.revision),
+                patch: None,
+                problems: Vec::new(),
+            };
+            if self.shows_patches {
+                let Decoding {
+                    keys,
+                    secrets,
+                    limit,
+                } = &self.decoding;
+                let patch = patch(key, [before, after], keys, *secrets, *limit);
+                problems.report(key, &patch.problems);
+                change.problems = patch.problems.iter().map(Diagnostic::problem).collect();
+                change.patch = Some(patch.text);
+            }
+
+            if printer.change(&change).is_err() {
+                break;
             }
         }
-    }
 
-    fn finish(mut self, from: Point, to: Point) -> io::Result<()> {
-        let [added, changed, deleted] = self.counts;
-        let start = if self.counts == [0; 3] {
-            r#"{"changes":["#
-        } else {
-            "\n"
-        };
-        let summary = json!({ "from": from, "to": to, "added": added, "changed": changed, "deleted": deleted });
-        let (from, to) = (from.revision, to.revision);
-        match self.format {
-            Format::Text => writeln!(
-                self.out,
-                "From revision {from} to {to}: {added} added, {changed} changed, {deleted} deleted."
-            ),
-            Format::Json => writeln!(self.out, "{start}],\"summary\":{summary}}}"),
-        }
+        // `exit::after_output` reports a failure.
+        let _ = printer.finish(earlier.point, later.point);
+        Ok(problems.finish().unwrap_or(ExitCode::SUCCESS))
     }
 }

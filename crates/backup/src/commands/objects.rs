@@ -1,35 +1,41 @@
 //! `druid objects`: prints or exports the Kubernetes objects in a backup. One object is decoded at a time.
 
+mod deleted;
 mod print;
+mod render;
+mod strays;
 
 use std::cell::Cell;
 use std::process::ExitCode;
 
-use druid_backup_core::changes::Escaped;
-use druid_backup_core::point::Point;
+use druid_backup_core::changes::Lifecycle;
+use druid_common::text::time;
 use druid_common::units::counted;
+use druid_etcd_format::Revision;
 use druid_etcd_format::mvcc::KeyValue;
-use druid_objects::{
-    Export, LabelSelector, ObjectKey, Query, QueryError, decode, metadata, remove_managed_fields,
-};
-use serde_json::Value;
+use druid_objects::{Export, LabelSelector, ObjectKey, Prefixes, QueryError, metadata};
+use jiff::Timestamp;
 use thiserror::Error;
 
-use self::print::{Layout, ObjectFormat, Printer};
-use super::decoding::{Decoding, DecodingArgs, ProviderConfigError};
-use super::key_reader::{EXIT_NOT_FOUND, KeyReadError, KeyReader, KeyReaderArgs, not_found};
+use self::render::{Counts, ObjectFormat};
+use self::strays::OtherPrefixes;
+use super::decoding::{Decoding, DecodingArgs, Problems, ProviderConfigError};
+use super::key_reader::{EXIT_NOT_FOUND, KeyReadError, KeyReader, KeyReaderArgs};
+use super::lookback::{DeletionFilter, not_found, trace_deletions};
 use super::output;
-use crate::restore::keyspace::Keyspace;
+use super::selection::{
+    ObjectArgs, ObjectSelection, ResolveError, allow_argument_after_store_flags,
+};
+use crate::restore::keyspace::{Keep, Keyspace};
 
 const COMMAND: &str = "objects";
 
-/// Print or export the Kubernetes objects in a backup, at the latest or an earlier revision.
+/// Print or export the Kubernetes objects in a backup, including deleted ones.
 ///
 /// Selects objects as `kubectl get` does, and verifies the snapshots as `druid restore` does. Neither etcd nor an API
 /// server is required. Each object has the API version in which it was stored.
 #[derive(Clone, Debug, clap::Args)]
-// With the store flags, the first argument is the type.
-#[command(mut_args = |it| if it.get_id() == "store" { it.conflicts_with(clap::builder::Resettable::Reset) } else { it })]
+#[command(mut_args = allow_argument_after_store_flags)]
 #[command(after_long_help = "\
 Exit codes: 0 success, 1 the revision could not be read or the type is unknown, 2 the result is incomplete, 3 a named \
 object does not exist or the export is empty.
@@ -37,29 +43,25 @@ object does not exist or the export is empty.
 Examples:
   druid objects snapshot.db deploy,svc -A
   druid objects /backups/etcd-main cm settings -n shop --to-time '15m ago' -o yaml
-  druid objects s3://bucket/etcd-main -n shop --to-revision 4711 --export --show-secrets > shop.yaml")]
+  druid objects s3://bucket/etcd-main -n shop --deleted-since '1h ago' --export --show-secrets > shop.yaml")]
 pub struct Args {
     #[command(flatten)]
     source: KeyReaderArgs,
-    /// Resource types, separated by commas, or TYPE/NAME. Default: every type, and the Namespace itself.
-    #[arg(value_name = "TYPE")]
-    types: Option<String>,
-    /// The names of the objects. Default: all.
-    #[arg(value_name = "NAME")]
-    names: Vec<String>,
-    /// The namespace of the objects.
-    #[arg(long, short, default_value = "default")]
-    namespace: String,
-    /// Select all namespaces. Without a TYPE, also select the cluster-scoped objects.
-    #[arg(long, short = 'A')]
-    all_namespaces: bool,
+    #[command(flatten)]
+    objects: ObjectArgs,
+    /// Do not report the objects below other prefixes, for example those of other clusters in a shared etcd.
+    #[arg(long)]
+    ignore_other_prefixes: bool,
     /// Label selector, such as app=web,tier!=cache.
     #[arg(long, short = 'l')]
     selector: Option<LabelSelector>,
-    /// The API server's --etcd-prefix.
-    #[arg(long, value_name = "PREFIX", default_value = "/registry")]
-    etcd_prefix: String,
-    /// Print manifests for `kubectl create`, in dependency order. Secrets require --show-secrets.
+    /// Select the objects that were deleted since this time and are still gone, each as it was before its deletion began.
+    ///
+    /// The time is RFC 3339, or relative such as `1h ago`. The period ends at --to-time, at --to-revision, or with the
+    /// latest delta snapshot.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    deleted_since: Option<Timestamp>,
+    /// Print manifests for `kubectl druid recreate`, in dependency order. Secrets require --show-secrets.
     #[arg(long)]
     export: bool,
     #[command(flatten)]
@@ -74,8 +76,16 @@ pub struct Args {
 
 #[derive(Debug, Error)]
 enum Error {
-    #[error("the backup has no Kubernetes objects below {0}; pass the API server's --etcd-prefix")]
-    NoObjects(String),
+    #[error(
+        "the backup has no Kubernetes objects below {0}; pass the API server's --etcd-prefix{1}"
+    )]
+    NoObjects(Prefixes, OtherPrefixes),
+    #[error("{0}{1}")]
+    UnknownType(QueryError, OtherPrefixes),
+    #[error(
+        "--deleted-since {0:.0} is after --to-time or --to-revision, or in the future: specify an earlier time, and check its time zone"
+    )]
+    EmptyPeriod(Timestamp),
     #[error(transparent)]
     Query(#[from] QueryError),
     #[error(transparent)]
@@ -84,212 +94,222 @@ enum Error {
     Read(#[from] KeyReadError),
 }
 
-pub async fn run(mut args: Args) -> ExitCode {
-    let result = async {
-        let words = [args.source.store.take_other_argument(), args.types.take()];
-        let words: Vec<_> = words
-            .iter()
-            .flatten()
-            .chain(&args.names)
-            .map(String::as_str)
-            .collect();
-        let query = Query::parse(&words, (!args.all_namespaces).then_some(&args.namespace))?;
-        let (source, decoding) = (args.source.clone(), args.decoding.load(COMMAND)?);
-        let export = args
-            .export
-            .then(|| Export::new(decoding.secrets, !query.names().is_empty()));
-        let mut request = Request {
-            args,
-            query,
-            decoding,
-            export,
-        };
-        source
-            .open(COMMAND, move |reader| {
-                let (point, keyspace) = request.read(&reader)?;
-                let printed = request.print(&keyspace)?;
-                Ok(request.conclude(point, &keyspace, printed))
-            })
-            .await?
-    };
-    result
+pub async fn run(args: Args) -> ExitCode {
+    open(args)
         .await
-        .unwrap_or_else(|error: Error| output::fail(COMMAND, &error))
+        .unwrap_or_else(|error| output::fail(COMMAND, &error))
+}
+
+async fn open(mut args: Args) -> Result<ExitCode, Error> {
+    let words = args.objects.words(&mut args.source.store);
+    let source = args.source.clone();
+    let request = Request {
+        selection: args.objects.parse(&words)?,
+        decoding: args.decoding.load()?,
+        args,
+    };
+
+    source
+        .open(COMMAND, move |reader| request.answer(&reader))
+        .await?
 }
 
 struct Request {
     args: Args,
-    query: Query,
+    selection: ObjectSelection,
     decoding: Decoding,
-    export: Option<Export>,
+}
+
+/// The keys from which a request selects.
+struct Candidates {
+    keyspace: Keyspace,
+    /// The revision of `--deleted-since`.
+    deleted_after: Option<Revision>,
+}
+
+impl Candidates {
+    fn includes(&self, lifecycle: Lifecycle) -> bool {
+        match self.deleted_after {
+            Some(revision) => lifecycle.is_deleted_after(revision),
+            None => lifecycle.exists(),
+        }
+    }
+
+    fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.keyspace
+            .lifecycles()
+            .filter(|(_, lifecycle)| self.includes(*lifecycle))
+            .map(|(key, _)| key)
+    }
 }
 
 impl Request {
-    /// Reads the keys that the query needs, and resolves its types.
-    fn read(&mut self, reader: &KeyReader) -> Result<(Point, Keyspace), Error> {
-        let (prefix, has_objects) = (&self.args.etcd_prefix, Cell::new(false));
-        let (point, keyspace) = reader.read(self.args.source.target.target(), &|key| {
-            ObjectKey::parse(prefix, key).is_some_and(|key| {
+    fn answer(mut self, reader: &KeyReader) -> Result<ExitCode, Error> {
+        let mut problems = Problems::new(COMMAND);
+        let candidates = self.read(reader, &mut problems)?;
+        self.resolve_types(reader, &candidates.keyspace)?;
+
+        let counts = render::print(&self, &candidates, &mut problems)?;
+        strays::report(&self, &candidates, &mut problems)?;
+        deleted::report(&self, &candidates, &mut problems)?;
+
+        let missing_names = self.missing_names(&candidates);
+        self.explain_missing(&missing_names, reader, &candidates)?;
+        self.summarize(&candidates, counts);
+
+        let is_missing = !missing_names.is_empty() || self.args.export && counts.printed == 0;
+        let code = if is_missing {
+            EXIT_NOT_FOUND.into()
+        } else {
+            ExitCode::SUCCESS
+        };
+        Ok(problems.finish().unwrap_or(code))
+    }
+
+    fn new_export(&self) -> Option<Export> {
+        let is_named = !self.selection.query.names().is_empty();
+        self.args
+            .export
+            .then(|| Export::new(self.decoding.secrets, is_named))
+    }
+
+    /// Reads the keys that the request needs.
+    fn read(&self, reader: &KeyReader, problems: &mut Problems) -> Result<Candidates, Error> {
+        let ObjectSelection { prefixes, query } = &self.selection;
+
+        // A day's expired Events can outnumber all other objects, so an export does not even index them.
+        let export = self.new_export();
+        let is_ignored =
+            |object: &ObjectKey<'_>| export.as_ref().is_some_and(|export| export.ignores(object));
+
+        let has_objects = Cell::new(false);
+        let is_wanted = |record: &KeyValue<'_>| {
+            if let Some(object) = prefixes.parse(record.key) {
                 has_objects.set(true);
-                self.query.needs(&key)
-            })
-        })?;
+                if query.needs(&object) {
+                    return !is_ignored(&object);
+                }
+            }
+            strays::is_needed(self, record)
+        };
+
+        let target = self.args.source.target.target();
+        let candidates = if let Some(since) = self.args.deleted_since {
+            let filter = DeletionFilter {
+                is_wanted: &is_wanted,
+                keys: &self.decoding.keys,
+            };
+            deleted::read(reader, since, target, filter, problems)?
+        } else {
+            Candidates {
+                keyspace: reader.read(target, &|record| Keep::value_if(is_wanted(record)))?,
+                deleted_after: None,
+            }
+        };
+
         if !has_objects.get() {
-            return Err(Error::NoObjects(prefix.clone()));
+            return Err(Error::NoObjects(
+                prefixes.clone(),
+                OtherPrefixes::find(self, reader)?,
+            ));
         }
-        let mut read = Ok(());
-        // The objects of an undecodable CRD still match by their plural name.
-        let crds = keyspace.keys().filter_map(|key| {
-            ObjectKey::parse(prefix, key).filter(ObjectKey::is_crd)?;
-            let mut buffer = Vec::new();
-            let record = keyspace.get(key, &mut buffer).map_err(|it| read = Err(it));
-            Some(
-                decode(
-                    key,
-                    record.ok()??.value,
-                    &self.decoding.keys,
-                    self.decoding.limit,
-                )
-                .ok()?
-                .object,
-            )
-        });
-        let resolved = self.query.resolve(
+        Ok(candidates)
+    }
+
+    fn resolve_types(&mut self, reader: &KeyReader, keyspace: &Keyspace) -> Result<(), Error> {
+        match self.selection.resolve(&[keyspace], &self.decoding.keys) {
+            Ok(()) => Ok(()),
+            Err(ResolveError::Query(error)) => Err(Error::UnknownType(
+                error,
+                OtherPrefixes::find(self, reader)?,
+            )),
+            Err(ResolveError::Read(error)) => Err(error.into()),
+        }
+    }
+
+    /// An unreadable value may have any labels, so it is not excluded.
+    fn is_excluded_by_labels(&self, record: &KeyValue<'_>) -> bool {
+        let Some(selector) = &self.args.selector else {
+            return false;
+        };
+        metadata(record.key, record.value, &self.decoding.keys)
+            .is_ok_and(|found| !selector.matches(&found.labels))
+    }
+
+    fn has_name(&self, key: &[u8], name: &str) -> bool {
+        self.selection
+            .select(key)
+            .is_some_and(|object| object.name == name)
+    }
+
+    fn missing_names(&self, candidates: &Candidates) -> Vec<&str> {
+        let names = self.selection.query.names().iter().map(String::as_str);
+        names
+            .filter(|name| !candidates.keys().any(|key| self.has_name(key, name)))
+            .collect()
+    }
+
+    fn explain_missing(
+        &self,
+        names: &[&str],
+        reader: &KeyReader,
+        candidates: &Candidates,
+    ) -> Result<(), KeyReadError> {
+        let keyspace = &candidates.keyspace;
+        let scope = self.selection.query.scope();
+        let key_of = |name: &str| {
             keyspace
-                .index
-                .keys()
-                .filter_map(|it| ObjectKey::parse(prefix, it)),
-            crds,
-        );
-        read.map_err(KeyReadError::from)?;
-        resolved?;
-        Ok((point, keyspace))
-    }
+                .lifecycles()
+                .map(|(key, _)| key)
+                .find(|key| self.has_name(key, name))
+        };
 
-    fn selected<'a>(&self, key: &'a [u8]) -> Option<ObjectKey<'a>> {
-        ObjectKey::parse(&self.args.etcd_prefix, key).filter(|it| self.query.selects(it))
-    }
-
-    /// Returns the number of printed objects.
-    fn print(&mut self, keyspace: &Keyspace) -> Result<u64, KeyReadError> {
-        let mut selected: Vec<_> = keyspace
-            .keys()
-            .filter_map(|it| Some((self.selected(it)?, it)))
-            .collect();
-        selected.sort_unstable();
-        if let Some(export) = &self.export {
-            selected.retain(|(it, _)| !export.ignores(it));
-            selected.sort_by_cached_key(|(it, _)| Export::position(it));
+        if let Some(since) = self.args.deleted_since {
+            for name in names {
+                let reason = if key_of(name).is_some_and(|key| keyspace.contains(key)) {
+                    format!("exists at revision {}", keyspace.point.revision)
+                } else {
+                    format!("has no deletion since {since:.0} in the backup")
+                };
+                output::warn(COMMAND, &format!("\"{name}\" ({scope}) {reason}"));
+            }
+            return Ok(());
         }
-        let is_single = self.query.names().len() == 1 && selected.len() <= 1;
-        let mut printer = Printer::new(match (self.args.output, self.args.export) {
-            (None, false) => {
-                Layout::table(selected.iter().map(|it| it.0), self.args.all_namespaces)
-            }
-            (None | Some(ObjectFormat::Yaml), true) => Layout::Documents(ObjectFormat::Yaml),
-            (Some(format), _) if is_single => Layout::Documents(format),
-            (Some(format), _) => Layout::List(format),
-        });
-        let mut buffer = Vec::new();
-        for (name, key) in selected {
-            if let Some(record) = keyspace.get(key, &mut buffer)?
-                && let Some(object) = self.object(&name, &record)
-                && printer.print(&name, record.mod_revision, object).is_err()
-            {
-                // `exit::after_output` reports a failure.
-                break;
-            }
-        }
-        Ok(printer.finish())
-    }
 
-    /// Returns what to print, and reports what is missing. A table lists an unreadable object too.
-    fn object(&mut self, name: &ObjectKey<'_>, record: &KeyValue<'_>) -> Option<Value> {
-        let (key, args) = (record.key, &self.args);
-        let is_table = args.output.is_none() && !args.export;
-        let mut decoded = match decode(key, record.value, &self.decoding.keys, self.decoding.limit)
-        {
-            Ok(decoded)
-                if args.selector.as_ref().is_none_or(|selector| {
-                    metadata(key, record.value, &self.decoding.keys)
-                        .is_ok_and(|found| selector.matches(&found.labels))
-                }) =>
-            {
-                decoded
-            }
-            Ok(_) => return None,
-            Err(problem) => {
-                self.decoding.report(key, &[problem]);
-                return (is_table && args.selector.is_none()).then_some(Value::Null);
-            }
-        };
-        let problems = std::mem::take(&mut decoded.problems);
-        let object = if let Some(export) = &mut self.export {
-            let exported = export.add(name, decoded);
-            let exported = exported
-                .map_err(|it| self.decoding.report(key, &[it]))
-                .ok()?;
-            for warning in exported.warnings {
-                output::warn(
-                    COMMAND,
-                    &format!("warning: {}: {warning}", Escaped(key.to_vec())),
-                );
-            }
-            exported.manifest?
-        } else {
-            decoded.object["metadata"]["resourceVersion"] = record.mod_revision.to_string().into();
-            self.decoding.secrets.redact(&mut decoded);
-            if !args.show_managed_fields {
-                remove_managed_fields(&mut decoded.object);
-            }
-            decoded.object
-        };
-        self.decoding.report(key, &problems);
-        Some(object)
-    }
-
-    /// Summarizes the result on standard error, and returns the exit code.
-    fn conclude(&self, point: Point, keyspace: &Keyspace, printed: u64) -> ExitCode {
-        let (args, mut is_missing) = (&self.args, self.args.export && printed == 0);
-        let at = format!(
-            "at revision {} of timeline {}",
-            point.revision, point.timeline
-        );
-        let scope = if args.all_namespaces {
-            "-A".to_owned()
-        } else {
-            format!("-n {}", args.namespace)
-        };
-        let changes = || {
-            keyspace
-                .index
-                .iter()
-                .filter_map(|(key, it)| Some((self.selected(key)?.name, it)))
-        };
-        for name in self.query.names() {
-            let mut own = changes().filter(|it| it.0 == name).map(|it| it.1);
-            if own.clone().all(|it| it.is_deletion) {
-                is_missing = true;
-                let deleted = own.next().map(|it| it.revision);
-                output::warn(
-                    COMMAND,
-                    &not_found(&format!("\"{name}\" ({scope})"), point, deleted),
-                );
-            }
-        }
-        if args.export {
-            let existing = changes().filter(|it| !it.1.is_deletion).count();
-            let existing = counted(existing as u64, "object");
+        let deleted: Vec<_> = names.iter().filter_map(|name| key_of(name)).collect();
+        let deletions = trace_deletions(reader, keyspace.point, &deleted, &self.decoding.keys)?;
+        for name in names {
+            let deletion = key_of(name).and_then(|key| deletions.get(key));
             output::warn(
                 COMMAND,
-                &format!("exported {printed} of {existing} ({scope}) {at}"),
+                &not_found(&format!("\"{name}\" ({scope})"), keyspace.point, deletion),
             );
-        } else if printed == 0 && !is_missing {
-            output::warn(COMMAND, &format!("no objects to print ({scope}) {at}"));
         }
-        self.decoding
-            .finish()
-            .or(is_missing.then(|| EXIT_NOT_FOUND.into()))
-            .unwrap_or(ExitCode::SUCCESS)
+        Ok(())
+    }
+
+    fn summarize(&self, candidates: &Candidates, counts: Counts) {
+        let point = candidates.keyspace.point;
+        let scope = self.selection.query.scope();
+        let end = format!("revision {} of timeline {}", point.revision, point.timeline);
+        let selection = match self.args.deleted_since {
+            Some(since) => format!("({scope}) deleted between {since:.0} and {end}"),
+            None if counts.selected == 0 => {
+                format!(
+                    "({scope}) at {end}; to select deleted objects, add --deleted-since with a time such as '1h ago'"
+                )
+            }
+            None => format!("({scope}) at {end}"),
+        };
+
+        if self.args.export {
+            let selected = counted(counts.selected, "object");
+            output::warn(
+                COMMAND,
+                &format!("exported {} of {selected} {selection}", counts.printed),
+            );
+        } else if counts.printed == 0 {
+            output::warn(COMMAND, &format!("no objects to print {selection}"));
+        }
     }
 }

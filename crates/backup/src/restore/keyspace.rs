@@ -1,124 +1,215 @@
-//! Replays a chain into an index of selected keys instead of a database. The keys are in memory, and their values in a
-//! temporary file.
+//! Replays a chain into an index of selected keys instead of a database. The keys are in memory, and one version of
+//! each is in a temporary file.
+
+mod records;
+pub(crate) mod rows;
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, BufWriter, Write as _};
-use std::os::unix::fs::FileExt as _;
+use std::io;
 
+use druid_backup_core::changes::{Lifecycle, Phase};
 use druid_backup_core::point::{Point, TimeWarning};
-use druid_backup_core::replay::Plan;
 use druid_etcd_format::Revision;
-use druid_etcd_format::bolt::{DrainError, Sink};
-use druid_etcd_format::mvcc::{KeyValue, RowKey, bucket};
+use druid_etcd_format::mvcc::{KeyValue, RowKey};
 
-use super::database::{Output, RestoreError, replay_into};
+use self::records::{Records, Slot};
+use self::rows::{RowVisitor, visit_rows};
+use super::database::RestoreError;
 use super::progress::Observer;
-use super::read::PIECE;
 use super::source::RestoreSource;
+
+/// What a keyspace keeps of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Keep {
+    Nothing,
+    Key,
+    Value,
+    /// The value is marked for deletion, so it does not replace the last active version.
+    TerminatingValue,
+}
+
+impl Keep {
+    pub(crate) fn value_if(is_wanted: bool) -> Self {
+        if is_wanted {
+            Self::Value
+        } else {
+            Self::Nothing
+        }
+    }
+}
+
+pub(crate) type RecordFilter<'a> = &'a dyn Fn(&KeyValue<'_>) -> Keep;
 
 #[derive(Debug)]
 pub(crate) struct Keyspace {
-    /// Includes the deleted keys, unless the deletion was compacted.
-    pub(crate) index: BTreeMap<Box<[u8]>, LastChange>,
-    records: File,
+    pub(crate) point: Point,
+    pub(crate) time_warning: Option<TimeWarning>,
+    /// Whether the replay accepted a loss, and may have ended before its target.
+    pub(crate) is_truncated: bool,
+    /// The keys that were deleted up to this revision may be unknown.
+    pub(crate) compacted: Revision,
+    index: BTreeMap<Box<[u8]>, IndexEntry>,
+    records: Records,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LastChange {
-    pub(crate) revision: Revision,
-    pub(crate) is_deletion: bool,
-    offset: u64,
-    length: usize,
+struct IndexEntry {
+    lifecycle: Lifecycle,
+    slot: Option<Slot>,
+}
+
+impl IndexEntry {
+    fn new(phase: Phase, revision: Revision) -> Self {
+        Self {
+            lifecycle: Lifecycle::new(phase, revision),
+            slot: None,
+        }
+    }
 }
 
 impl Keyspace {
-    /// Has the same result and the same refusals as a restore, for the keys that `is_wanted` accepts.
+    /// Has the same result and the same refusals as a restore, for the keys that the filter keeps.
     pub(crate) fn replay(
         source: &RestoreSource<'_>,
-        is_wanted: &dyn Fn(&[u8]) -> bool,
+        filter: RecordFilter<'_>,
         progress: &dyn Observer,
-    ) -> Result<(Point, Option<TimeWarning>, Self), RestoreError> {
-        let open = || {
+    ) -> Result<Self, RestoreError> {
+        let new_indexer = || {
             Ok(Indexer {
-                is_wanted,
+                filter,
                 index: BTreeMap::new(),
-                records: BufWriter::with_capacity(PIECE, tempfile::tempfile_in(source.spool)?),
-                offset: 0,
-                in_history: false,
+                records: Records::create(source.spool)?,
             })
         };
-        let finish = |indexer: Indexer| {
-            let keyspace = Self {
-                index: indexer.index,
-                records: indexer.records.into_inner()?,
-            };
-            Ok((indexer.offset, keyspace))
-        };
-        let output = Output {
-            open: &open,
-            finish: &finish,
-        };
-        let (replayed, keyspace) =
-            replay_into(source, &Plan::without_members(), &output, progress)?;
-        Ok((replayed.point, replayed.time_warning, keyspace))
+        let visited = visit_rows(source, &new_indexer, progress)?;
+
+        Ok(Self {
+            point: visited.replayed.point,
+            time_warning: visited.replayed.time_warning,
+            is_truncated: visited.replayed.lost.is_some(),
+            compacted: visited.compacted,
+            index: visited.visitor.index,
+            records: visited.visitor.records,
+        })
+    }
+
+    /// Returns the existing and the deleted keys in ascending order.
+    pub(crate) fn lifecycles(&self) -> impl Iterator<Item = (&[u8], Lifecycle)> {
+        self.index
+            .iter()
+            .map(|(key, entry)| (&**key, entry.lifecycle))
+    }
+
+    pub(crate) fn lifecycle(&self, key: &[u8]) -> Option<Lifecycle> {
+        self.index.get(key).map(|entry| entry.lifecycle)
+    }
+
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        self.lifecycle(key).is_some_and(Lifecycle::exists)
     }
 
     /// Returns the existing keys in ascending order.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> + Clone {
-        self.index
-            .iter()
-            .filter(|(_, it)| !it.is_deletion)
-            .map(|(key, _)| &**key)
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.lifecycles()
+            .filter(|(_, lifecycle)| lifecycle.exists())
+            .map(|(key, _)| key)
     }
 
+    /// Returns the record of an existing key.
     pub(crate) fn get<'a>(
         &self,
         key: &[u8],
         buffer: &'a mut Vec<u8>,
     ) -> io::Result<Option<KeyValue<'a>>> {
-        let Some(change) = self.index.get(key).filter(|it| !it.is_deletion) else {
+        if !self.contains(key) {
             return Ok(None);
-        };
-        buffer.resize(change.length, 0);
-        self.records.read_exact_at(buffer, change.offset)?;
-        KeyValue::decode(buffer).map(Some).map_err(io::Error::other)
+        }
+        self.kept_version(key, buffer)
+    }
+
+    /// Returns the last active version of a key, even a deleted one, or else a terminating version.
+    pub(crate) fn kept_version<'a>(
+        &self,
+        key: &[u8],
+        buffer: &'a mut Vec<u8>,
+    ) -> io::Result<Option<KeyValue<'a>>> {
+        let slot = self.index.get(key).and_then(|entry| entry.slot);
+        slot.map(|slot| self.records.read(slot, buffer)).transpose()
+    }
+
+    /// Returns whether an earlier state can add to what is known about a key.
+    pub(crate) fn needs_earlier_version(&self, key: &[u8]) -> bool {
+        self.lifecycle(key)
+            .is_none_or(Lifecycle::lacks_active_version)
+    }
+
+    /// Adds what the compaction has removed, from a state before that compaction. The filter of that state must not
+    /// have kept a key that the filter of this keyspace has rejected, because such a key would count as deleted.
+    pub(crate) fn prepend(&mut self, earlier: &Self) -> io::Result<()> {
+        let mut buffer = Vec::new();
+
+        for (key, before) in earlier.lifecycles() {
+            let known = self.index.get(key).copied();
+            // The revision of a compacted deletion is unknown, but the compaction revision is its upper bound.
+            let mut entry = known.unwrap_or(IndexEntry::new(Phase::Deleted, self.compacted));
+
+            if before.exists() && entry.lifecycle.lacks_active_version() {
+                entry
+                    .lifecycle
+                    .continue_from(before, earlier.point.revision);
+            } else if known.is_none() {
+                entry.lifecycle = before;
+            } else {
+                continue;
+            }
+
+            if let Some(record) = earlier.kept_version(key, &mut buffer)? {
+                entry.slot = Some(self.records.write(&record, entry.slot)?);
+            }
+            self.index.insert(key.into(), entry);
+        }
+
+        self.compacted = earlier.compacted;
+        Ok(())
     }
 }
 
 struct Indexer<'a> {
-    is_wanted: &'a dyn Fn(&[u8]) -> bool,
-    index: BTreeMap<Box<[u8]>, LastChange>,
-    records: BufWriter<File>,
-    offset: u64,
-    in_history: bool,
+    filter: RecordFilter<'a>,
+    index: BTreeMap<Box<[u8]>, IndexEntry>,
+    records: Records,
 }
 
-impl Sink for Indexer<'_> {
-    type Error = DrainError<io::Error>;
+impl RowVisitor for Indexer<'_> {
+    fn visit(&mut self, row: RowKey, record: &KeyValue<'_>) -> io::Result<()> {
+        let keep = (self.filter)(record);
 
-    fn bucket(&mut self, name: &[u8]) -> Result<(), Self::Error> {
-        self.in_history = name == bucket::KEY;
-        Ok(())
-    }
+        // A filter that selects by value cannot recognize a deletion, which has none.
+        let deletes_kept_key = row.is_tombstone() && self.index.contains_key(record.key);
+        if keep == Keep::Nothing && !deletes_kept_key {
+            return Ok(());
+        }
 
-    /// The replay has validated the row. A revision bump writes the empty key.
-    fn row(&mut self, row: &[u8], record: &[u8]) -> Result<(), Self::Error> {
-        if let Some(row) = RowKey::parse(row).filter(|_| self.in_history)
-            && let Ok(KeyValue {
-                key: key @ [_, ..], ..
-            }) = KeyValue::decode(record)
-            && (self.is_wanted)(key)
-        {
-            let change = LastChange {
-                revision: row.main(),
-                is_deletion: row.is_tombstone(),
-                offset: self.offset,
-                length: record.len(),
-            };
-            self.index.insert(key.into(), change);
-            self.records.write_all(record).map_err(DrainError::Drain)?;
-            self.offset += record.len() as u64;
+        let phase = if row.is_tombstone() {
+            Phase::Deleted
+        } else if keep == Keep::TerminatingValue {
+            Phase::Terminating
+        } else {
+            Phase::Active
+        };
+        let entry = self
+            .index
+            .entry(record.key.into())
+            .and_modify(|entry| entry.lifecycle.advance(phase, row.main()))
+            .or_insert(IndexEntry::new(phase, row.main()));
+
+        let keeps_value = match phase {
+            Phase::Active => keep == Keep::Value,
+            Phase::Terminating => entry.lifecycle.lacks_active_version(),
+            Phase::Deleted => false,
+        };
+        if keeps_value {
+            entry.slot = Some(self.records.write(record, entry.slot)?);
         }
         Ok(())
     }

@@ -38,10 +38,16 @@ impl<W: Write> Printer<W> {
             Operation::Put => "put",
             Operation::Delete => "delete",
         };
-        let (revision, time, key) = (entry.revision, entry.time, Line::new(&entry.key));
+        let time = match entry.time {
+            Some(time) => format!("{time:.3}"),
+            None => "<unknown>".to_owned(),
+        };
+        let revision = entry.revision;
+        let key = Line::new(&entry.key);
+
         writeln!(
             self.out,
-            "{before}{revision:>11}  {time:.3}  {operation:6}  {key}"
+            "{before}{revision:>11}  {time:24}  {operation:6}  {key}"
         )
     }
 
@@ -103,6 +109,12 @@ fn add_burst(text: &mut Lines, assessed: &AssessedBurst) {
         burst.started,
         burst.ended,
     ));
+    if let Some(start) = &burst.deletion_start {
+        text.add(format_args!(
+            "  It began when {} was marked for deletion: revision {}, {:.0}",
+            start.key, start.revision, start.time
+        ));
+    }
     text.add(format_args!(
         "  The state before it: --to-revision {} --timeline {}",
         burst.restore_revision, burst.timeline

@@ -1,64 +1,69 @@
 //! Reads the deltas of a history in bounded memory, and releases their changes only after verification. Blocks.
 
 use std::io::{self, Write};
-use std::os::unix::ffi::OsStrExt as _;
 
 use druid_backup_core::changes::{
-    Bursts, Entry, Filter, Note, Operation, Slice, Summary, Walk, unescape,
+    Bursts, DeletionStart, Entry, Filter, Note, Slice, Summary, Walk,
 };
+use druid_backup_core::delta::Event;
 use druid_backup_core::inventory::disagreements;
-use druid_backup_core::listing::Listing;
 use druid_backup_core::restorable::ReadSoFar;
+use druid_objects::PendingDeletions;
 use druid_store::ErrorKind;
-use druid_store::location::Location;
-use tokio::runtime::Handle;
 
 use super::print::Printer;
-use super::{Args, Error};
+use super::{Error, Request};
+use crate::commands::selection::KeySelection;
 use crate::restore::agreement::compare_overlaps;
 use crate::restore::read::{self, ReadError};
+use crate::restore::source::RestoreSource;
 
 /// The memory for changes that wait for the checksum at the end of their delta. A delta with more is read twice.
 const MAX_PENDING_BYTES: usize = 4 << 20;
 
 /// Prints the changes and returns their summary. Stops early if the output is closed.
 pub(super) fn scan(
-    runtime: &Handle,
-    location: &Location,
-    listing: &Listing,
-    args: &Args,
+    source: &RestoreSource<'_>,
+    request: &Request,
     printer: &mut Printer<impl Write>,
 ) -> Result<Summary, Error> {
-    let mut walk = Walk::new(listing, args.since);
+    let listing = source.listing;
+    let period = request.period;
+    let mut walk =
+        Walk::new(listing, period.since).between(period.from_revision, period.to_revision);
+
     let mut known = ReadSoFar::default();
     for timeline in walk.timelines() {
         compare_overlaps(
-            runtime,
-            location,
+            source.runtime,
+            source.location,
             &listing.on(timeline),
             &mut known,
-            &std::env::temp_dir(),
+            source.spool,
         )?;
     }
     let mut conflicts = disagreements(listing, &known);
-    let prefix = unescape(args.prefix.as_deref().unwrap_or_default().as_bytes());
-    let mut filter = Filter::new(prefix, args.since, args.until);
-    let mut bursts = Bursts::new(args.min_burst.get());
+
+    let mut matcher = Matcher {
+        selection: &request.selection,
+        filter: Filter::new(period),
+        deletions: PendingDeletions::new(&request.selection.objects.prefixes, &request.keys),
+    };
+    let mut bursts = Bursts::new(request.min_burst.get());
     let mut summary = Summary::new(listing.timeline().id);
-    while !filter.has_ended()
+
+    while !matcher.filter.has_ended()
         && let Some(slice) = walk.next_slice()
     {
-        let is_inside =
-            |timeline, revision| timeline == slice.timeline && slice.revisions.contains(&revision);
-        let passed = conflicts.extract_if(.., |it| is_inside(it.timeline, it.revision));
+        let passed = conflicts.extract_if(.., |conflict| {
+            conflict.timeline == slice.timeline && slice.revisions.contains(&conflict.revision)
+        });
         summary.add_notes(passed.map(Note::Conflict));
-        let read = read_verified(runtime, location, &slice, &mut filter, |entry| {
-            bursts.push(entry);
-            match entry.operation {
-                Operation::Put => summary.puts += 1,
-                Operation::Delete => summary.deletions += 1,
-            }
-            printer.entry(entry)
+
+        let read = read_verified(source, &slice, &mut matcher, |change| {
+            bursts.push(&change.entry, change.deletion_start);
+            summary.count(change.entry.operation);
+            printer.entry(&change.entry)
         });
         match read.and_then(|()| Ok(printer.flush()?)) {
             Err(Error::Read(ReadError::Damaged(why))) => {
@@ -72,37 +77,78 @@ pub(super) fn scan(
             read => read?,
         }
     }
+
     summary.add_notes(walk.finish());
-    summary.add_bursts(bursts, listing, &known, args.since);
+    summary.add_bursts(bursts, listing, &known, period);
     Ok(summary)
 }
 
-/// Verifies a delta, and then passes its matching changes to `each`. A corrupt delta does not advance the filter.
+struct MatchedChange {
+    entry: Entry,
+    deletion_start: Option<DeletionStart>,
+}
+
+#[derive(Clone)]
+struct Matcher<'a> {
+    selection: &'a KeySelection,
+    filter: Filter,
+    deletions: PendingDeletions<'a>,
+}
+
+impl Matcher<'_> {
+    /// Must be called for every event, in order.
+    fn apply(&mut self, slice: &Slice, event: &Event<'_>) -> Option<MatchedChange> {
+        if !slice.revisions.contains(&event.revision) {
+            return None;
+        }
+        let entry = self.filter.apply(slice.timeline, event);
+
+        if self.selection.selects(event.key) {
+            let deletion_start = self.deletions.apply(event);
+            return entry.map(|entry| MatchedChange {
+                entry,
+                deletion_start,
+            });
+        }
+
+        // The deletion of a selected object can begin with that of its Namespace or its CRD.
+        let object = self.selection.objects.prefixes.parse(event.key);
+        if object.is_some_and(|object| object.has_content()) {
+            self.deletions.apply(event);
+        }
+        None
+    }
+}
+
+/// Verifies a delta, and then passes its matching changes to `each`. A corrupt delta does not advance the matcher.
 fn read_verified(
-    runtime: &Handle,
-    location: &Location,
+    source: &RestoreSource<'_>,
     slice: &Slice,
-    filter: &mut Filter,
-    mut each: impl FnMut(&Entry) -> io::Result<()>,
+    matcher: &mut Matcher<'_>,
+    mut each: impl FnMut(MatchedChange) -> io::Result<()>,
 ) -> Result<(), Error> {
-    let (mut advanced, mut pending, mut bytes) = (filter.clone(), Vec::new(), 0);
-    read::events(runtime, location, &slice.object, |event| {
+    let mut advanced = matcher.clone();
+    let mut pending = Vec::new();
+    let mut bytes = 0;
+
+    read::events(source.runtime, source.location, &slice.object, |event| {
         if bytes <= MAX_PENDING_BYTES
-            && let Some(entry) = advanced.apply(slice, event)
+            && let Some(change) = advanced.apply(slice, event)
         {
-            bytes += size_of::<Entry>() + event.key.len();
-            pending.push(entry);
+            bytes += size_of::<MatchedChange>() + event.key.len();
+            pending.push(change);
         }
         Ok::<(), ReadError>(())
     })?;
     if bytes <= MAX_PENDING_BYTES {
-        *filter = advanced;
-        return Ok(pending.iter().try_for_each(each)?);
+        *matcher = advanced;
+        return Ok(pending.into_iter().try_for_each(each)?);
     }
-    read::events(runtime, location, &slice.object, |event| {
-        filter
+
+    read::events(source.runtime, source.location, &slice.object, |event| {
+        matcher
             .apply(slice, event)
-            .map_or(Ok(()), |it| each(&it))
+            .map_or(Ok(()), &mut each)
             .map_err(Error::Output)
     })?;
     Ok(())

@@ -4,23 +4,9 @@
 use std::io::{self, BufWriter, Write as _};
 
 use druid_common::output::Stdout;
-use druid_objects::{ObjectKey, to_yaml};
+use druid_objects::{EXPORT_END, EXPORT_START, ObjectKey, to_yaml};
 use druid_util::lines::{Line, escape_json};
 use serde_json::Value;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum ObjectFormat {
-    Json,
-    Yaml,
-}
-
-#[derive(Clone, Copy)]
-pub(super) enum Layout {
-    /// The widths of the first columns, which are known from the keys. A column of width 0 is omitted.
-    Table([usize; 3]),
-    Documents(ObjectFormat),
-    List(ObjectFormat),
-}
 
 const HEADER: [&str; 5] = ["NAMESPACE", "TYPE", "NAME", "CREATED", "REVISION"];
 const TIME_WIDTH: usize = "2006-01-02T15:04:05Z".len();
@@ -28,21 +14,44 @@ const MAX_COLUMN_WIDTH: usize = 253;
 const JSON_LIST: &str = r#"{"apiVersion": "v1", "kind": "List", "items": ["#;
 const YAML_LIST: &str = "apiVersion: v1\nkind: List\nitems:";
 
-impl Layout {
-    pub(super) fn table<'a>(
-        keys: impl Iterator<Item = ObjectKey<'a>>,
-        has_namespaces: bool,
-    ) -> Self {
+#[derive(Clone, Copy)]
+pub(super) enum Layout {
+    Table(Columns),
+    Names,
+    Json,
+    JsonList,
+    Yaml,
+    YamlList,
+    YamlExport,
+}
+
+/// The widths of the columns, which are known from the keys. A column of width 0 is omitted.
+#[derive(Clone, Copy)]
+pub(super) struct Columns([usize; 5]);
+
+impl Columns {
+    pub(super) fn fit<'a>(keys: impl Iterator<Item = ObjectKey<'a>>, has_namespaces: bool) -> Self {
         let [mut namespace, mut type_name, mut name, ..] = HEADER.map(str::len);
         for key in keys {
             namespace = namespace.max(key.namespace.map_or(0, str::len));
             type_name = type_name.max(key.type_name().len());
             name = name.max(key.name.len());
         }
-        Self::Table(
-            [if has_namespaces { namespace } else { 0 }, type_name, name]
-                .map(|it| it.min(MAX_COLUMN_WIDTH)),
-        )
+        if !has_namespaces {
+            namespace = 0;
+        }
+
+        Self([namespace, type_name, name, TIME_WIDTH, 1].map(|width| width.min(MAX_COLUMN_WIDTH)))
+    }
+
+    fn row(self, cells: [&str; 5]) -> Line {
+        let cells: Vec<_> = cells
+            .iter()
+            .zip(self.0)
+            .filter(|(_, width)| *width > 0)
+            .map(|(cell, width)| format!("{cell:width$}"))
+            .collect();
+        Line::new(cells.join("   "))
     }
 }
 
@@ -61,51 +70,49 @@ impl Printer {
         }
     }
 
+    /// For a table and for names, the object may lack any field.
     pub(super) fn print(
         &mut self,
         key: &ObjectKey<'_>,
         revision: i64,
         object: Value,
     ) -> io::Result<()> {
+        self.print_header_or_separator()?;
         self.count += 1;
-        let (out, is_first) = (&mut self.out, self.count == 1);
-        let json = || escape_json(&format!("{object:#}"));
+
+        let out = &mut self.out;
         match self.layout {
-            Layout::Table(widths) => {
-                if is_first {
-                    writeln!(out, "{}", row(HEADER, widths))?;
-                }
-                let created = object["metadata"]["creationTimestamp"]
-                    .as_str()
-                    .unwrap_or("<unknown>");
+            Layout::Table(columns) => {
+                let created = object["metadata"]["creationTimestamp"].as_str();
                 let cells = [
                     key.namespace.unwrap_or("<none>"),
                     &key.type_name(),
                     key.name,
-                    created,
+                    created.unwrap_or("<unknown>"),
                     &revision.to_string(),
                 ];
-                writeln!(out, "{}", row(cells, widths))
+                writeln!(out, "{}", columns.row(cells))
             }
-            Layout::Documents(ObjectFormat::Json) => writeln!(out, "{}", json()),
-            Layout::Documents(ObjectFormat::Yaml) => write!(
-                out,
-                "{}{}",
-                if is_first { "" } else { "---\n" },
-                to_yaml(&object)
-            ),
-            Layout::List(ObjectFormat::Json) => write!(
-                out,
-                "{}\n{}",
-                if is_first { JSON_LIST } else { "," },
-                json()
-            ),
-            Layout::List(ObjectFormat::Yaml) => {
-                if is_first {
-                    writeln!(out, "{YAML_LIST}")?;
-                }
-                write!(out, "{}", to_yaml(&Value::Array(vec![object])))
+            Layout::Names => {
+                let type_name = qualified_kind(&object).unwrap_or_else(|| key.type_name());
+                writeln!(out, "{}", Line::new(format!("{type_name}/{}", key.name)))
             }
+            Layout::Json => writeln!(out, "{}", to_json(&object)),
+            Layout::JsonList => write!(out, "{}", to_json(&object)),
+            Layout::Yaml | Layout::YamlExport => write!(out, "{}", to_yaml(&object)),
+            Layout::YamlList => write!(out, "{}", to_yaml(&Value::Array(vec![object]))),
+        }
+    }
+
+    fn print_header_or_separator(&mut self) -> io::Result<()> {
+        match (self.layout, self.count) {
+            (Layout::Table(columns), 0) => writeln!(self.out, "{}", columns.row(HEADER)),
+            (Layout::JsonList, 0) => writeln!(self.out, "{JSON_LIST}"),
+            (Layout::JsonList, _) => writeln!(self.out, ","),
+            (Layout::YamlList, 0) => writeln!(self.out, "{YAML_LIST}"),
+            (Layout::YamlExport, 0) => writeln!(self.out, "{EXPORT_START}"),
+            (Layout::YamlExport, _) => writeln!(self.out, "---"),
+            _ => Ok(()),
         }
     }
 
@@ -113,22 +120,26 @@ impl Printer {
     pub(super) fn finish(mut self) -> u64 {
         // `exit::after_output` reports a failure.
         let _ = match (self.layout, self.count) {
-            (Layout::List(ObjectFormat::Json), 0) => writeln!(self.out, "{JSON_LIST}]}}"),
-            (Layout::List(ObjectFormat::Json), _) => writeln!(self.out, "\n]}}"),
-            (Layout::List(ObjectFormat::Yaml), 0) => writeln!(self.out, "{YAML_LIST} []"),
+            (Layout::JsonList, 0) => writeln!(self.out, "{JSON_LIST}]}}"),
+            (Layout::JsonList, _) => writeln!(self.out, "\n]}}"),
+            (Layout::YamlList, 0) => writeln!(self.out, "{YAML_LIST} []"),
+            (Layout::YamlExport, 1..) => writeln!(self.out, "{EXPORT_END}"),
             _ => Ok(()),
         };
         self.count
     }
 }
 
-fn row(cells: [&str; 5], widths: [usize; 3]) -> Line {
-    let columns = cells
-        .iter()
-        .zip(widths.into_iter().chain([TIME_WIDTH, 1]))
-        .filter(|it| it.1 > 0);
-    let cells: Vec<_> = columns
-        .map(|(cell, width)| format!("{cell:width$}"))
-        .collect();
-    Line::new(cells.join("   "))
+fn to_json(object: &Value) -> String {
+    escape_json(&format!("{object:#}"))
+}
+
+/// Returns the type as `kubectl get -o name` prints it, such as `deployment.apps`.
+fn qualified_kind(object: &Value) -> Option<String> {
+    let kind = object["kind"].as_str()?.to_lowercase();
+
+    Some(match object["apiVersion"].as_str()?.split_once('/') {
+        Some((group, _version)) => format!("{kind}.{group}"),
+        None => kind,
+    })
 }

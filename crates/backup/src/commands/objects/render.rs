@@ -1,0 +1,169 @@
+//! Orders the selected objects, and decodes as much of each as the output format needs.
+
+use std::io;
+
+use druid_backup_core::changes::Escaped;
+use druid_etcd_format::mvcc::KeyValue;
+use druid_objects::{Export, ObjectKey, ObjectProblem, decode, metadata, remove_managed_fields};
+use serde_json::Value;
+
+use super::print::{Columns, Layout, Printer};
+use super::{COMMAND, Candidates, Request};
+use crate::commands::decoding::Problems;
+use crate::commands::key_reader::KeyReadError;
+use crate::commands::output;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum ObjectFormat {
+    Json,
+    Yaml,
+    Name,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Counts {
+    pub(super) selected: u64,
+    pub(super) printed: u64,
+}
+
+pub(super) fn print(
+    request: &Request,
+    candidates: &Candidates,
+    problems: &mut Problems,
+) -> Result<Counts, KeyReadError> {
+    let mut objects: Vec<_> = candidates
+        .keys()
+        .filter_map(|key| Some((request.selection.select(key)?, key)))
+        .collect();
+    objects.sort_unstable();
+    if request.args.export {
+        objects.sort_by_cached_key(|(object, _)| Export::position(object));
+    }
+
+    let layout = layout(request, objects.iter().map(|(object, _)| *object));
+    let mut renderer = Renderer {
+        request,
+        problems,
+        export: request.new_export(),
+        printer: Printer::new(layout),
+    };
+
+    let mut selected = 0;
+    let mut buffer = Vec::new();
+    for (object, key) in objects {
+        let Some(record) = candidates.keyspace.kept_version(key, &mut buffer)? else {
+            continue;
+        };
+        if request.is_excluded_by_labels(&record) {
+            continue;
+        }
+
+        selected += 1;
+        if renderer.render(&object, &record).is_err() {
+            // `exit::after_output` reports a failure.
+            break;
+        }
+    }
+
+    Ok(Counts {
+        selected,
+        printed: renderer.printer.finish(),
+    })
+}
+
+fn layout<'a>(request: &Request, objects: impl ExactSizeIterator<Item = ObjectKey<'a>>) -> Layout {
+    let args = &request.args;
+    let is_single = request.selection.query.names().len() == 1 && objects.len() <= 1;
+
+    match args.output {
+        None | Some(ObjectFormat::Yaml) if args.export => Layout::YamlExport,
+        None => Layout::Table(Columns::fit(objects, args.objects.is_all_namespaces())),
+        Some(ObjectFormat::Name) => Layout::Names,
+        Some(ObjectFormat::Yaml) if is_single => Layout::Yaml,
+        Some(ObjectFormat::Yaml) => Layout::YamlList,
+        Some(ObjectFormat::Json) if is_single => Layout::Json,
+        Some(ObjectFormat::Json) => Layout::JsonList,
+    }
+}
+
+struct Renderer<'a> {
+    request: &'a Request,
+    problems: &'a mut Problems,
+    export: Option<Export>,
+    printer: Printer,
+}
+
+impl Renderer<'_> {
+    fn render(&mut self, object: &ObjectKey<'_>, record: &KeyValue<'_>) -> io::Result<()> {
+        let args = &self.request.args;
+        let content = match args.output {
+            None if !args.export => self.table_content(record),
+            Some(ObjectFormat::Name) if !args.export => self.name_content(record),
+            None | Some(_) => self.full_content(object, record).unwrap_or_else(|problem| {
+                self.problems.report(record.key, &[problem]);
+                None
+            }),
+        };
+
+        match content {
+            Some(content) => self.printer.print(object, record.mod_revision, content),
+            None => Ok(()),
+        }
+    }
+
+    /// A table lists an unreadable object too, unless its labels decide.
+    fn table_content(&mut self, record: &KeyValue<'_>) -> Option<Value> {
+        match metadata(record.key, record.value, &self.request.decoding.keys) {
+            Ok(found) => {
+                Some(serde_json::json!({ "metadata": { "creationTimestamp": found.created } }))
+            }
+            Err(problem) => {
+                self.problems.report_grouped(record.key, &problem);
+                self.request.args.selector.is_none().then_some(Value::Null)
+            }
+        }
+    }
+
+    /// The key suffices to name an unreadable object, unless its labels decide.
+    fn name_content(&mut self, record: &KeyValue<'_>) -> Option<Value> {
+        let decoding = &self.request.decoding;
+
+        match decode(record.key, record.value, &decoding.keys, decoding.limit) {
+            Ok(decoded) => Some(decoded.object),
+            Err(_) if self.request.args.selector.is_none() => Some(Value::Null),
+            Err(_) => self.table_content(record),
+        }
+    }
+
+    /// Returns `None` for an object that the export omits.
+    fn full_content(
+        &mut self,
+        object: &ObjectKey<'_>,
+        record: &KeyValue<'_>,
+    ) -> Result<Option<Value>, ObjectProblem> {
+        let decoding = &self.request.decoding;
+        let mut decoded = decode(record.key, record.value, &decoding.keys, decoding.limit)?;
+        let missing_fields = std::mem::take(&mut decoded.problems);
+
+        let content = if let Some(export) = &mut self.export {
+            let exported = export.add(object, decoded)?;
+            for warning in exported.warnings {
+                let key = Escaped(record.key.to_vec());
+                output::warn(COMMAND, &format!("warning: {key}: {warning}"));
+            }
+            exported.manifest
+        } else {
+            decoded.object["metadata"]["resourceVersion"] = record.mod_revision.to_string().into();
+            decoding.secrets.redact(&mut decoded);
+            if !self.request.args.show_managed_fields {
+                remove_managed_fields(&mut decoded.object);
+            }
+            Some(decoded.object)
+        };
+
+        if content.is_some() {
+            self.problems.report(record.key, &missing_fields);
+        }
+        Ok(content)
+    }
+}

@@ -1,0 +1,102 @@
+//! Recognizes when the deletion of an object began.
+
+use std::collections::BTreeMap;
+
+use druid_backup_core::changes::{DeletionStart, Escaped};
+use druid_backup_core::delta::{Change, Event};
+use jiff::{SignedDuration, Timestamp};
+
+use crate::decode::metadata;
+use crate::encryption::EncryptionKeys;
+use crate::key::Prefixes;
+
+/// A `deletionTimestamp` has whole seconds, and the snapshotter receives the change a little later.
+const MARK_TOLERANCE: SignedDuration = SignedDuration::from_secs(3);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeletionMark {
+    DeletionTimestamp(Timestamp),
+    /// `helm uninstall` changes the status of the release before it deletes anything, and `helm upgrade` refuses a
+    /// release with that status.
+    HelmUninstall,
+}
+
+/// Returns how a value shows that its deletion has begun. An unreadable value shows nothing.
+pub fn deletion_mark(key: &[u8], value: &[u8], keys: &EncryptionKeys) -> Option<DeletionMark> {
+    let metadata = metadata(key, value, keys).ok()?;
+    if let Some(time) = metadata.deleted {
+        return Some(DeletionMark::DeletionTimestamp(time));
+    }
+
+    let label = |name| metadata.labels.get(name).map(String::as_str);
+    match (label("owner")?, label("status")?) {
+        ("helm", "uninstalling" | "uninstalled") => Some(DeletionMark::HelmUninstall),
+        _ => None,
+    }
+}
+
+/// The objects that are terminating at a position in a sequence of events.
+#[derive(Clone, Debug)]
+pub struct PendingDeletions<'a> {
+    prefixes: &'a Prefixes,
+    keys: &'a EncryptionKeys,
+    starts: BTreeMap<Vec<u8>, DeletionStart>,
+}
+
+impl<'a> PendingDeletions<'a> {
+    pub fn new(prefixes: &'a Prefixes, keys: &'a EncryptionKeys) -> Self {
+        Self {
+            prefixes,
+            keys,
+            starts: BTreeMap::new(),
+        }
+    }
+
+    /// Takes the next event. For a deletion, returns the earliest change that marked the object, its Namespace or its
+    /// CRD.
+    pub fn apply(&mut self, event: &Event<'_>) -> Option<DeletionStart> {
+        let Change::Put { value, .. } = event.change else {
+            return self.finish(event.key);
+        };
+
+        if let Some(mark) = deletion_mark(event.key, value, self.keys) {
+            self.starts
+                .entry(event.key.to_vec())
+                .or_insert_with(|| start_at(event, mark));
+        } else {
+            self.starts.remove(event.key);
+        }
+        None
+    }
+
+    fn finish(&mut self, key: &[u8]) -> Option<DeletionStart> {
+        let own = self.starts.remove(key);
+        let Some(object) = self.prefixes.parse(key) else {
+            return own;
+        };
+
+        self.prefixes
+            .parent_keys(&object)
+            .iter()
+            .filter_map(|parent| self.starts.get(parent.as_bytes()).cloned())
+            .chain(own)
+            .min_by_key(|start| start.revision)
+    }
+}
+
+fn start_at(event: &Event<'_>, mark: DeletionMark) -> DeletionStart {
+    let may_be_earlier = match mark {
+        // The time of a late event is no evidence of when it was written.
+        DeletionMark::DeletionTimestamp(marked) => {
+            !event.is_late && event.time.duration_since(marked) > MARK_TOLERANCE
+        }
+        DeletionMark::HelmUninstall => false,
+    };
+
+    DeletionStart {
+        key: Escaped(event.key.to_vec()),
+        revision: event.revision,
+        time: event.time,
+        may_be_earlier,
+    }
+}
