@@ -352,6 +352,11 @@ fn documented_codes(text: &mut String) {
             "Finding",
         ),
         (
+            "Incomplete selections of `druid objects`",
+            "objects/src/shortfall.rs",
+            "Shortfall",
+        ),
+        (
             "Rehearsal warnings",
             "rehearse/src/logic/warnings.rs",
             "Warning",

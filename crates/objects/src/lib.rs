@@ -6,6 +6,7 @@
 
 mod budget;
 mod decode;
+mod deletion;
 mod encryption;
 mod export;
 mod key;
@@ -17,22 +18,27 @@ mod protobuf;
 mod query;
 mod schema;
 mod secret;
+mod shortfall;
+mod stray;
 #[cfg(test)]
 mod tests;
 mod yaml;
 
 pub use budget::SizeLimit;
 pub use decode::{Decoded, decode, metadata, remove_managed_fields};
+pub use deletion::{DeletionMark, PendingDeletions, deletion_mark};
 pub use encryption::{EncryptionConfigError, EncryptionKeys};
 pub use export::{
     EXPORT_END, EXPORT_START, Export, ExportWarning, Exported, Ownership, ServedVersions,
     is_plain_default_account, is_truncated,
 };
-pub use key::ObjectKey;
+pub use key::{ObjectKey, Prefixes};
 pub use labels::{LabelSelector, SelectorError};
 pub use metadata::{Metadata, Owner};
 pub use patch::{Patch, patch};
 pub use problem::ObjectProblem;
 pub use query::{Query, QueryError};
 pub use secret::{Secrets, is_secret};
+pub use shortfall::Shortfall;
+pub use stray::Stray;
 pub use yaml::to_yaml;

@@ -3,10 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use druid_backup_core::point::{Point, Target};
+use druid_backup_core::point::Target;
 use druid_backup_core::restorable::{BaseChoice, Loss, Refusal};
 use druid_backup_core::timeline::{SelectError, TimelineSelector};
-use druid_etcd_format::Revision;
 use druid_store::input::{Input, Preparation};
 use druid_store::selection::{StoreSelection, StoreSelectionError};
 use thiserror::Error;
@@ -15,7 +14,7 @@ use tokio::runtime::Handle;
 use super::output::RestoreProgress;
 use super::restore::target::TargetArgs;
 use crate::restore::database::RestoreError;
-use crate::restore::keyspace::Keyspace;
+use crate::restore::keyspace::{Keyspace, RecordFilter};
 use crate::restore::progress::{Observer, Progress};
 use crate::restore::source::RestoreSource;
 
@@ -29,7 +28,7 @@ pub(super) struct KeyReaderArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
     #[command(flatten)]
-    temp_dir: TempDirArg,
+    pub(super) temp_dir: TempDirArg,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -157,23 +156,23 @@ impl KeyReader {
     pub(super) fn read(
         &self,
         target: Target,
-        is_wanted: &dyn Fn(&[u8]) -> bool,
-    ) -> Result<(Point, Keyspace), KeyReadError> {
-        let source = self.source(target);
-        let (point, time_warning, keyspace) =
-            Keyspace::replay(&source, is_wanted, &self.start_progress())
-                .map_err(|it| self.explain(it))?;
-        if let Some(warning) = time_warning {
+        filter: RecordFilter<'_>,
+    ) -> Result<Keyspace, KeyReadError> {
+        let keyspace = Keyspace::replay(&self.source(target), filter, &self.start_progress())
+            .map_err(|it| self.explain(it))?;
+        if let Some(warning) = &keyspace.time_warning {
             super::output::warn(self.command, &format!("warning: {warning}"));
         }
-        let (found, selected) = (point.timeline, self.input.listing.timeline().id);
+
+        let found = keyspace.point.timeline;
+        let selected = self.input.listing.timeline().id;
         if found != selected {
             super::output::warn(
                 self.command,
                 &format!("{target} is on timeline {found}, not on timeline {selected}"),
             );
         }
-        Ok((point, keyspace))
+        Ok(keyspace)
     }
 
     /// Replaces the remedies that apply only to `druid restore`.
@@ -203,19 +202,4 @@ impl KeyReader {
             "a snapshot after revision {last} is {what}; use --to-revision {last}, and run `druid verify`"
         ))
     }
-}
-
-/// Returns the message for a key or an object that does not exist.
-pub(super) fn not_found(what: &str, point: Point, deleted: Option<Revision>) -> String {
-    let remedy = match deleted {
-        Some(it) => format!(
-            "it was deleted at revision {it}; use --to-revision {}",
-            it.get() - 1
-        ),
-        None => "list its changes with `druid history`".to_owned(),
-    };
-    format!(
-        "{what} does not exist at revision {} of timeline {}: {remedy}",
-        point.revision, point.timeline
-    )
 }
