@@ -8,9 +8,13 @@ use druid_backup_core::point::{ParseTimeError, lacks_zone, parse_time};
 use druid_util::text::{self, decode};
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
-use serde_saphyr::{Error, Options};
+use serde_json::Value;
+use serde_saphyr::{Budget, Error, Options};
 
 use crate::{clock, output};
+
+/// `serde_json` reads up to 128 levels, and a `List` adds two.
+const MAX_MANIFEST_DEPTH: usize = 130;
 
 /// Parses the value of a flag, and points out an assumed time zone.
 pub fn time(text: &str) -> Result<Timestamp, ParseTimeError> {
@@ -53,8 +57,39 @@ pub fn kubernetes_yaml<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> 
     yaml_as(text, serde_saphyr::options! { strict_booleans: true })
 }
 
+/// Parses one document. Empty documents, such as the one after a final `---`, do not count.
 fn yaml_as<T: DeserializeOwned>(text: &str, options: Options) -> Result<T, YamlError> {
-    serde_saphyr::from_str_with_options(text, options).map_err(YamlError::from)
+    let mut documents = serde_saphyr::from_multiple_with_options(text, options.clone())?;
+    match documents.len() {
+        0 => Ok(serde_saphyr::from_str_with_options("", options)?),
+        1 => Ok(documents.remove(0)),
+        // The parser for a single document reports where the second one starts.
+        _ => Ok(serde_saphyr::from_str_with_options(text, options)?),
+    }
+}
+
+/// Parses any number of YAML or JSON documents. As for kubectl, `yes` is a boolean and `0644` is octal.
+pub fn kubernetes_manifests(text: &str) -> Result<Vec<Value>, YamlError> {
+    // A sequence of JSON values, as jq prints it, is not valid YAML.
+    if let Ok(documents) = serde_json::Deserializer::from_str(text)
+        .into_iter()
+        .collect()
+    {
+        return Ok(documents);
+    }
+
+    // The default limits suit a configuration file. Those for aliases stay, because an alias can multiply the input.
+    let options = serde_saphyr::options! {
+        legacy_octal_numbers: true,
+        budget: serde_saphyr::budget! {
+            max_depth: MAX_MANIFEST_DEPTH,
+            max_documents: usize::MAX,
+            max_events: usize::MAX,
+            max_nodes: usize::MAX,
+            max_total_scalar_bytes: text.len().saturating_add(Budget::default().max_total_scalar_bytes),
+        },
+    };
+    Ok(serde_saphyr::from_multiple_with_options(text, options)?)
 }
 
 /// Describes a YAML error by position and cause, without quoting the input.
@@ -68,6 +103,7 @@ pub fn place_in_yaml(error: &Error) -> String {
         Error::ExternalMessage { msg, .. } => msg.split(": `").next().unwrap_or_default(),
         Error::DuplicateMappingKey { .. } => "duplicate key",
         Error::MultipleDocuments { .. } => "expected a single YAML document",
+        Error::Budget { .. } => "the input is too large or nested too deeply",
         Error::Eof { .. } => "unexpected end of input",
         _ => "invalid value or type",
     };
@@ -79,9 +115,20 @@ pub fn place_in_yaml(error: &Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
-
     use super::*;
+
+    #[test]
+    fn empty_documents_are_ignored() {
+        for text in [
+            "a: 1\n---\n",
+            "---\n---\na: 1",
+            "a: 1\r\n--- # end\r\n# b: 2",
+        ] {
+            assert_eq!(yaml::<Value>(text).unwrap()["a"], 1, "{text}");
+        }
+        assert_eq!(yaml("---\n---\n"), Ok(Value::Null));
+        assert!(yaml::<Value>("a: 1\n---\nb: 2").is_err());
+    }
 
     #[test]
     fn yaml_errors_do_not_leak_the_input() {
