@@ -5,6 +5,8 @@ mod manifest;
 mod markers;
 mod omission;
 mod ownership;
+#[cfg(test)]
+mod tests;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,11 +9,15 @@ use serde_json::{Value, json};
 use super::*;
 
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
-    [
-        &[number << 3 | 2, content.len().try_into().unwrap()],
-        content,
-    ]
-    .concat()
+    let mut encoded = vec![number << 3 | 2];
+    let mut length = content.len();
+    while length >= 0x80 {
+        encoded.push(length.to_le_bytes()[0] | 0x80);
+        length >>= 7;
+    }
+    encoded.push(length.to_le_bytes()[0]);
+    encoded.extend(content);
+    encoded
 }
 
 /// Returns an object named `a`, with further encoded fields.
@@ -186,6 +190,92 @@ fn label_selectors_have_the_syntax_of_kubectl() {
                 "{text}"
             );
         }
+    }
+}
+
+fn custom_resource(spec: &str) -> Vec<u8> {
+    let metadata =
+        json!({ "uid": "a", "labels": null, "deletionTimestamp": "1970-01-01T00:00:07Z" });
+    format!(r#"{{"apiVersion":"x.io/v1","kind":"Thing","metadata":{metadata},"spec":{spec}}}"#)
+        .into()
+}
+
+#[test]
+fn metadata_is_equal_in_json_and_in_protobuf_of_an_unknown_kind() {
+    let read = |value: &[u8]| metadata(b"", value, &EncryptionKeys::default()).unwrap();
+    let uid_and_deletion = [field(5, b"a"), field(9, &[1 << 3, 7])].concat();
+
+    let found = read(&protobuf("Future", &field(1, &uid_and_deletion)));
+    assert_eq!(found.deleted.unwrap().as_second(), 7);
+    assert_eq!(found, read(&custom_resource("{}")));
+}
+
+#[test]
+fn oversized_object_is_decoded_only_on_request() {
+    let keys = EncryptionKeys::default();
+    let nested = |inner: String| "[".repeat(100) + &inner + &"]".repeat(100);
+    let containers = field(2, &field(1, b"a")).repeat(100_000);
+    for value in [
+        custom_resource(&format!("[{}0]", r#"{"a":1},"#.repeat(100_000))),
+        custom_resource(&nested("0,".repeat(100_000) + "0")),
+        custom_resource(&nested(json!("a\n".repeat(200_000)).to_string())),
+        protobuf("Pod", &field(2, &containers)),
+    ] {
+        assert_eq!(decoded(&value).err(), Some(ObjectProblem::ObjectTooLarge));
+        let change = patch(
+            b"",
+            [None, Some(&value)],
+            &keys,
+            Secrets::Shown,
+            SizeLimit::Enforced,
+        );
+        assert_eq!(change.problems, [ObjectProblem::ObjectTooLarge]);
+
+        assert!(metadata(b"", &value, &keys).is_ok());
+        assert!(decode(b"", &value, &keys, SizeLimit::Lifted).is_ok());
+    }
+}
+
+#[test]
+fn large_schema_and_large_secret_are_decoded() {
+    let properties = r#""propertyName":{"type":"string"},"#.repeat(45_000);
+    let schema = r#"{"a":"#.repeat(20) + "0," + &properties + r#""b":0"# + &"}".repeat(20);
+    assert!(decoded(&custom_resource(&schema)).is_ok());
+
+    let release = [field(1, b"release"), field(2, &vec![b'{'; 1_400_000])].concat();
+    assert!(decoded(&protobuf("Secret", &field(2, &release))).is_ok());
+}
+
+#[test]
+fn equivalents_of_secrets_and_encrypted_objects_are_hidden() {
+    for (kind, content, was_encrypted, is_hidden) in [
+        ("InternalSecret", "data", false, true),
+        ("ShootState", "spec", true, true),
+        ("ExternalSecret", "spec", false, false),
+    ] {
+        let object = json!({ "kind": kind, content: { "keys": ["swordfish"] } });
+        let mut found = Decoded {
+            object,
+            problems: Vec::new(),
+            was_encrypted,
+        };
+        Secrets::Hidden.redact(&mut found);
+        assert_eq!(
+            found.object[content]["keys"][0] == "<hidden>",
+            is_hidden,
+            "{kind}"
+        );
+    }
+}
+
+#[test]
+fn a_newer_druid_is_advised_only_for_the_kinds_of_kubernetes() {
+    for (api_version, is_advised) in [("node.k8s.io/v9", true), ("route.openshift.io/v1", false)] {
+        let problem = ObjectProblem::UnknownKind {
+            api_version: api_version.to_owned(),
+            kind: "Thing".to_owned(),
+        };
+        assert_eq!(problem.remedy().contains("newer druid"), is_advised);
     }
 }
 

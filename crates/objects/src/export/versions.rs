@@ -28,6 +28,10 @@ impl ServedVersions {
         }
     }
 
+    pub fn count(&self) -> usize {
+        self.api_versions.len()
+    }
+
     /// Returns the `apiVersion` with which a stored object can be created. Without a webhook, the API server also
     /// converts an object by changing only that field.
     pub fn equivalent_of(&self, stored: &str) -> Option<&str> {
