@@ -1,21 +1,22 @@
-//! Follows the runbook on a real API server with its controllers, encryption at rest and encrypted backups.
+//! Exports and recreates objects on a real API server with its controllers, encryption at rest and encrypted backups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use test_support::docs::{examples::examples, run_in};
+use test_support::docs::run_in;
 use test_support::etcd::Release;
 use test_support::etcd_gateway as gateway;
 use test_support::snapshotter::Live;
-use test_support::wait::eventually;
 use testbed::cluster::ControlPlane;
 
 use crate::encryption::has_age;
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/objects");
 const KEYS: &str = "--encryption-key key.txt --encryption-provider-config encryption.yaml";
+const APPLY: &str = "kubectl apply -n shop --server-side --field-manager helm";
+const RECREATE: &str = "druid kubectl recreate";
 
 struct Fixture {
     server: ControlPlane,
@@ -40,8 +41,10 @@ impl Fixture {
              kubectl create -f {FILES}/cluster.yaml; kubectl create namespace shop
              kubectl apply -n shop -f {FILES}/shop.yaml
              kubectl wait --for=condition=Established crd/widgets.example.com --timeout=3m
-             kubectl create -n shop -f widget.json"
+             kubectl create -n shop -f widget.json
+             {APPLY} -f {FILES}/applied.yaml"
         ));
+        fixture.create_dependent();
         fixture.await_controllers();
         fixture
     }
@@ -65,11 +68,29 @@ impl Fixture {
         self.shell("druid snapshot store --encryption-key key.txt --endpoints $ETCD --once delta");
     }
 
-    fn runbook(&self, commands: &[&str], revision: i64) -> String {
-        let script = commands
-            .join("\n")
-            .replace("s3://my-bucket/production", "store");
-        self.shell(&script.replace("4710", &revision.to_string()))
+    fn get(&self, object: &str) -> Value {
+        self.json(&format!(
+            "kubectl get -n shop --show-managed-fields {object}"
+        ))
+    }
+
+    /// Creates a ConfigMap that has no field except its owner.
+    fn create_dependent(&self) {
+        let uid = self.get("widget a")["metadata"]["uid"].take();
+        let owner = json!({ "apiVersion": "example.com/v1", "kind": "Widget", "name": "a", "uid": uid, "controller": true });
+        let metadata = json!({ "name": "owned", "ownerReferences": [owner] });
+        let dependent = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata });
+        self.shell(&format!("echo '{dependent}' | {APPLY} -f -"));
+    }
+
+    /// Exports the current objects, without the values that a recovery renews.
+    fn comparable_export(&self) -> String {
+        let uid = self.get("widget a")["metadata"]["uid"].take();
+        self.back_up();
+        let export = self.shell(&format!(
+            "druid objects store {KEYS} -n shop --export --show-secrets | grep -v '^    time: '"
+        ));
+        export.replace(uid.as_str().unwrap(), "OWNER")
     }
 
     fn await_controllers(&self) {
@@ -182,114 +203,148 @@ fn assert_hides_secrets(it: &Fixture) {
     );
 }
 
-/// Returns the exported revision.
-fn delete_and_recover_namespace(it: &Fixture, history: &str, recovery: &[&str]) -> i64 {
-    let export = || {
-        it.back_up();
-        it.shell(&format!(
-            "druid objects store {KEYS} -n shop --export --show-secrets"
-        ))
-    };
-    let (before, service) = (
-        export(),
-        it.json("kubectl get -n shop svc fixed")["spec"].take(),
-    );
-    it.shell("kubectl delete namespace shop --timeout=5m");
-    let (address, port) = (&service["clusterIP"], &service["ports"][1]["nodePort"]);
-    it.shell(&format!(
-        "kubectl create service clusterip takes-address --tcp=80 --clusterip={address}
-         kubectl create service nodeport takes-port --tcp=80 --node-port={port}"
+fn delete_and_recover_namespace(fixture: &Fixture) {
+    let before = fixture.comparable_export();
+    let service = fixture.get("svc fixed")["spec"].take();
+    let address = &service["clusterIP"];
+    let port = &service["ports"][1]["nodePort"];
+    fixture.shell(&format!(
+        "druid objects store {KEYS} -n shop --export --show-secrets > shop.yaml
+         kubectl delete -n shop svc fixed
+         kubectl create service clusterip takes-address --tcp=80 --clusterip={address}
+         kubectl create service nodeport takes-port --tcp=80 --node-port={port}
+         kubectl delete namespace shop --wait=false"
     ));
-    it.back_up();
-    // The header and the creation precede the start of the deletion.
-    let history = it.runbook(&[history], 0);
-    let marked = history
+
+    // The first run waits for the deletion. It fails for the Widget, and so cannot complete the Widget's dependent.
+    let first = fixture.shell(&format!("sed '/^kind: Widget$/{{n;s/$/\\n  typo: 1/}}' shop.yaml | {RECREATE} -f - 2>&1 || echo exit $?"));
+    assert!(
+        first.contains("OwnerNotCreated") && first.ends_with(", 2 failed\nexit 2\n"),
+        "{first}"
+    );
+
+    let second = fixture.shell(&format!("{RECREATE} -f shop.yaml 2>&1"));
+    assert!(
+        second.contains("\n2 created, ") && !second.contains("ObjectDiffers"),
+        "{second}"
+    );
+
+    let (_, release_volume) = second
         .lines()
-        .nth(2)
-        .unwrap()
-        .split_whitespace()
-        .next()
+        .find_map(|line| line.split_once("; run: "))
         .unwrap();
-    let revision = marked.parse::<i64>().unwrap() - 1;
-    it.runbook(recovery, revision);
-    it.await_controllers();
-    assert_eq!(export(), before);
-    it.shell(&format!("kubectl apply -n shop -f {FILES}/shop.yaml"));
-    revision
+    fixture.shell(release_volume);
+    fixture.await_controllers();
+    assert_eq!(fixture.comparable_export(), before);
+}
+
+fn assert_next_deployment_changes_and_removes_fields(fixture: &Fixture) {
+    fixture.shell(&format!(
+        "sed 's/first/second/; /removed/d' {FILES}/applied.yaml | {APPLY} -f -
+         sed 's/color: blue, //' {FILES}/shop.yaml | kubectl apply -n shop -f -"
+    ));
+    assert_eq!(
+        fixture.get("cm applied")["data"],
+        json!({ "release": "second" })
+    );
+    assert_eq!(
+        fixture.get("cm settings")["data"],
+        json!({ "url": "postgres://a:b@c/d" })
+    );
+}
+
+fn change_and_overwrite_object(fixture: &Fixture) {
+    let before = fixture.get("cm settings");
+    let revision = gateway::put(fixture.live.url(), "marker", b"");
+    fixture.shell(r#"kubectl patch -n shop cm settings -p '{"data":{"color":"red","added":""}}'"#);
+    fixture.back_up();
+
+    let patch = fixture.shell(&format!("druid diff store {KEYS} --from-revision {revision} --prefix /registry/configmaps/shop/ --patch"));
+    assert!(
+        patch.contains("\n+  color: red\n") && !patch.contains("fieldsV1"),
+        "{patch}"
+    );
+
+    let recreate = format!(
+        "druid objects store {KEYS} cm settings -n shop --to-revision {revision} --export | {RECREATE} -f -"
+    );
+    assert_eq!(
+        fixture.json(&recreate)[0]["problems"][0]["code"],
+        "ObjectDiffers"
+    );
+    assert_eq!(fixture.get("cm settings")["data"]["color"], "red");
+
+    fixture.shell(&format!("{recreate} --overwrite configmap/settings"));
+    let mut after = fixture.get("cm settings");
+    after["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].clone();
+    assert_eq!(after, before);
+}
+
+fn assert_kubectl_stores_no_exported_ownership(fixture: &Fixture) {
+    let created = fixture.shell(&format!(
+        "druid objects store {KEYS} cm owned settings -n shop --export | sed 's/namespace: shop/namespace: default/' |
+         kubectl create -f - --show-managed-fields -o yaml"
+    ));
+    for remnant in ["druid-export", "ownerReferences", "last-applied"] {
+        assert!(!created.contains(remnant), "{created}");
+    }
+}
+
+fn delete_and_recover_crd(fixture: &Fixture) {
+    let definition = fixture.get("crd widgets.example.com");
+
+    // The CRD does not serve `v1beta1`.
+    fixture.shell(&format!(
+        "kubectl delete crd widgets.example.com
+         druid objects store {KEYS} crd,wg -A --export --show-secrets | sed 's|example.com/v1|&beta1|' |
+         {RECREATE} -f -"
+    ));
+    assert_eq!(
+        fixture.get("crd widgets.example.com")["spec"],
+        definition["spec"]
+    );
+    assert_eq!(fixture.get("widget a")["spec"], widget()["spec"]);
 }
 
 #[test]
-fn runbook_recovers_objects_and_keeps_all_other_writes() {
+fn recovery_restores_objects_and_keeps_all_other_writes() {
     if !has_age() {
         return;
     }
-    let commands = examples("runbooks/deleted-objects.md");
-    let commands: Vec<_> = commands.iter().map(String::as_str).collect();
-    let [history, namespace @ .., diff, list, export, replace] = &commands[..] else {
-        panic!("{commands:?}");
-    };
-    let it = &Fixture::start();
-    assert_decodes_like_the_api(it);
-    assert_hides_secrets(it);
-    let (revision, written) = std::thread::scope(|scope| {
-        let recovery = scope.spawn(|| delete_and_recover_namespace(it, history, namespace));
+    let fixture = &Fixture::start();
+    assert_decodes_like_the_api(fixture);
+    assert_hides_secrets(fixture);
+
+    let written: String = std::thread::scope(|scope| {
+        let recovery = scope.spawn(|| delete_and_recover_namespace(fixture));
         let numbers = (0..).take_while(|_| !recovery.is_finished());
-        let written = numbers.map(|n| {
-            it.shell(&format!(
-                "kubectl create configmap other-{n} -o name; sleep 1"
+        let write = |number| {
+            fixture.shell(&format!(
+                "kubectl create configmap other-{number} -o name; sleep 1"
             ))
-        });
-        let written: String = written.collect();
-        (recovery.join().unwrap(), written)
+        };
+        numbers.map(write).collect()
     });
+    let names = written.replace('\n', " ");
     assert_eq!(
-        it.shell(&format!(
-            "kubectl get -o name {}",
-            written.replace('\n', " ")
-        )),
+        fixture.shell(&format!("kubectl get -o name {names}")),
         written
     );
-    let get = |object| it.json(&format!("kubectl get -n shop {object}"));
+
     assert_eq!(
-        get("secret password")["data"],
+        fixture.get("secret password")["data"],
         json!({ "password": "c3dvcmRmaXNo", "empty": "" })
     );
-    assert_eq!(get("svc fixed")["spec"]["ports"][0]["nodePort"], 30001);
-    assert_eq!(get("svc external")["spec"]["clusterIP"], "None");
-    assert!(get("endpoints external")["subsets"].is_array());
-
-    it.shell(r#"kubectl patch -n shop cm settings -p '{"data":{"color":"red"}}'"#);
-    it.back_up();
-    let patch = it.runbook(&[diff], revision);
-    assert!(
-        patch.contains("\n-  color: blue\n+  color: red\n") && !patch.contains("fieldsV1"),
-        "{patch}"
-    );
-    assert_eq!(it.runbook(&[list], revision).lines().count(), 4);
-    it.runbook(&[export, replace], revision);
     assert_eq!(
-        get("cm settings")["data"],
-        json!({ "color": "blue", "url": "postgres://a:b@c/d" })
+        fixture.get("svc fixed")["spec"]["ports"][0]["nodePort"],
+        30001
     );
-    delete_and_recover_crd(it);
-}
+    assert_eq!(fixture.get("svc external")["spec"]["clusterIP"], "None");
+    assert!(fixture.get("endpoints external")["subsets"].is_array());
+    assert!(fixture.get("sa default")["imagePullSecrets"].is_array());
 
-fn delete_and_recover_crd(it: &Fixture) {
-    let get = |object| it.json(&format!("kubectl get -n shop {object}"));
-    let (definition, revision) = (
-        get("crd widgets.example.com"),
-        gateway::put(it.live.url(), "marker", b""),
-    );
-    it.shell("kubectl delete crd widgets.example.com");
-    it.back_up();
-    it.shell(&format!(
-        "druid objects store {KEYS} crd,wg -A --to-revision {revision} --export > widgets.yaml"
-    ));
-    eventually("the custom resource is created", || {
-        it.shell("kubectl create -f widgets.yaml || true")
-            .contains("widget.example.com/a created")
-            .then_some(())
-    });
-    assert_eq!(get("crd widgets.example.com")["spec"], definition["spec"]);
-    assert_eq!(get("widget a")["spec"], widget()["spec"]);
+    change_and_overwrite_object(fixture);
+    assert_kubectl_stores_no_exported_ownership(fixture);
+    assert_next_deployment_changes_and_removes_fields(fixture);
+    delete_and_recover_crd(fixture);
 }
