@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use druid_common::text::place_in_yaml;
+use druid_common::text;
 use druid_etcd::shutdown::enable_disconnected_gateway;
 use druid_sidecar_core::config::MountedConfig;
 use serde_json::{Value, json};
@@ -71,7 +71,8 @@ impl Settings {
 }
 
 fn parse_yaml(yaml: &[u8]) -> Result<Value, SettingsError> {
-    serde_saphyr::from_slice(yaml).map_err(|error| SettingsError::Yaml(place_in_yaml(&error)))
+    let yaml = str::from_utf8(yaml).map_err(|error| SettingsError::Yaml(error.to_string()))?;
+    text::yaml(yaml).map_err(|error| SettingsError::Yaml(error.to_string()))
 }
 
 /// Makes `skip-client-san-verification` effective on etcd 3.4 and 3.5.
