@@ -361,6 +361,11 @@ fn documented_codes(text: &mut String) {
             "objects/src/problem.rs",
             "ObjectProblem",
         ),
+        (
+            "Problems of `kubectl druid recreate`",
+            "kubectl/src/logic/recreate/problem.rs",
+            "RecreateProblem",
+        ),
     ] {
         writeln!(text, "\n## {title}").unwrap();
         head(text, &["Code", "Meaning"]);

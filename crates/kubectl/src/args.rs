@@ -1,6 +1,7 @@
 //! The plugin's command line.
 
 mod create;
+mod recreate;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use druid_util::duration::{DurationError, GoDuration};
 use jiff::Timestamp;
 
 pub(super) use self::create::CreateArgs;
+pub(super) use self::recreate::RecreateArgs;
 use super::connect::Connection;
 use crate::logic::{Filter, Name, TargetArgs};
 
@@ -80,6 +82,7 @@ Exit codes: 0 no blockers; 1 a blocker was found, or a check could not run.")]
     Replace(ReplaceArgs),
     Recover(RecoverArgs),
     Restore(Box<RestoreArgs>),
+    Recreate(RecreateArgs),
     RotateCa(RotateCaArgs),
     Tasks(TasksArgs),
     /// Trigger, suspend or resume the reconciliation of Etcds.

@@ -21,6 +21,7 @@ mod output;
 mod preflight;
 mod reconciliation;
 mod recover;
+mod recreate;
 mod replace;
 mod resources;
 mod restore;
@@ -186,6 +187,9 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
         },
         Command::ListResources(of) => return Box::pin(resources::run(&cluster, of)).await,
         Command::Move(it) => Box::pin(move_cluster::run(&args.connection, &cluster, it)).await?,
+        Command::Recreate(it) => {
+            return Ok(Box::pin(recreate::run(&args.connection, &cluster, it)).await);
+        }
         Command::Takeover(it) => return Box::pin(takeover::run(&cluster, it)).await,
         Command::SwitchBack(it) => return Box::pin(switch_back::run(&cluster, it)).await,
         Command::Version(_) => {}

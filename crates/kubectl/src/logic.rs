@@ -18,6 +18,7 @@ mod preflight;
 mod progress;
 mod reconciliation;
 mod recovery;
+pub mod recreate;
 mod replacement;
 mod resources;
 pub mod restore_plan;
