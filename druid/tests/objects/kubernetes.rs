@@ -84,13 +84,29 @@ impl Fixture {
     }
 
     /// Exports the current objects, without the values that a recovery renews.
-    fn comparable_export(&self) -> String {
-        let uid = self.get("widget a")["metadata"]["uid"].take();
+    fn comparable_export(&self) -> Vec<String> {
+        let owner_uid = self.get("widget a")["metadata"]["uid"].take();
         self.back_up();
-        let export = self.shell(&format!(
-            "druid objects store {KEYS} -n shop --export --show-secrets | grep -v '^    time: '"
+        let mut export = self.json(&format!(
+            "druid objects store {KEYS} -n shop --export --show-secrets"
         ));
-        export.replace(uid.as_str().unwrap(), "OWNER")
+
+        let mut manifests = Vec::new();
+        for object in export["items"].as_array_mut().unwrap() {
+            if let Value::Array(managers) = &mut object["metadata"]["managedFields"] {
+                // The API server sorts the managers by the time of their last write.
+                managers.sort_by_key(|entry| entry["manager"].to_string());
+                for entry in managers {
+                    entry["time"] = Value::Null;
+                }
+            }
+            manifests.push(
+                object
+                    .to_string()
+                    .replace(owner_uid.as_str().unwrap(), "OWNER"),
+            );
+        }
+        manifests
     }
 
     fn await_controllers(&self) {
@@ -235,7 +251,12 @@ fn delete_and_recover_namespace(fixture: &Fixture) {
         .unwrap();
     fixture.shell(release_volume);
     fixture.await_controllers();
-    assert_eq!(fixture.comparable_export(), before);
+
+    let after = fixture.comparable_export();
+    assert_eq!(after.len(), before.len());
+    for (recovered, original) in after.iter().zip(&before) {
+        assert_eq!(recovered, original);
+    }
 }
 
 fn assert_next_deployment_changes_and_removes_fields(fixture: &Fixture) {
