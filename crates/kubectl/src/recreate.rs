@@ -35,7 +35,7 @@ enum RecreateError {
     Read { path: PathBuf, source: io::Error },
     #[error("nothing was created: {0}")]
     Input(#[from] InputError),
-    #[error("{0}; then repeat the command to resume")]
+    #[error("{0}. The next run resumes the recovery.")]
     Connection(#[from] KubectlError),
 }
 

@@ -184,7 +184,10 @@ impl<'a> Steps<'a> {
             return Ok(resource);
         }
 
-        let not_served = || RecreateProblem::KindNotServed(manifest.api_version.clone());
+        let not_served = || RecreateProblem::KindNotServed {
+            api_version: manifest.api_version.clone(),
+            kind: kind.kind.clone(),
+        };
         let plural = &resources.first().ok_or_else(not_served)?.plural;
         let crd = ObjectId::crd(&format!("{plural}.{}", kind.group));
         let crd = self.api.find(&crd, None).await?.ok_or_else(not_served)?;

@@ -11,8 +11,8 @@ pub enum RecreateProblem {
     #[error("the API server returned {code}: {message}")]
     ObjectRejected { code: u16, message: String },
     /// The cluster does not serve the object's kind in its API version, and druid cannot convert the object.
-    #[error("the API server does not serve this kind in {0}")]
-    KindNotServed(String),
+    #[error("the API server does not serve the kind {kind:?} in {api_version:?}")]
+    KindNotServed { api_version: String, kind: String },
     /// `--timeout` expired while the old object or its namespace was terminating, or before a prerequisite was ready.
     #[error("timed out waiting for {0}")]
     WaitTimedOut(Obstacle),
@@ -76,7 +76,14 @@ impl Obstacle {
 impl RecreateProblem {
     /// Validation errors and webhooks may quote any value, so only the reason and the fields are reported for a Secret.
     pub(crate) fn from_status(status: &Status, is_secret: bool) -> Self {
-        let message = if is_secret {
+        let is_namespace_missing = status.is_not_found()
+            && status
+                .details
+                .iter()
+                .any(|details| details.kind == "namespaces");
+        let message = if is_namespace_missing {
+            "the namespace does not exist".to_owned()
+        } else if is_secret {
             let causes = status.details.iter().flat_map(|details| &details.causes);
             let mut words = vec![status.reason.as_str()];
             words.extend(causes.map(|cause| cause.field.as_str()));
@@ -98,7 +105,7 @@ impl Diagnostic for RecreateProblem {
     fn code(&self) -> &'static str {
         match self {
             Self::ObjectRejected { .. } => "ObjectRejected",
-            Self::KindNotServed(_) => "KindNotServed",
+            Self::KindNotServed { .. } => "KindNotServed",
             Self::WaitTimedOut(_) => "WaitTimedOut",
             Self::ObjectDeleted => "ObjectDeleted",
             Self::OwnerNotCreated(_) => "OwnerNotCreated",
@@ -113,27 +120,44 @@ impl Diagnostic for RecreateProblem {
 
     fn remedy(&self) -> String {
         match self {
-            Self::ObjectRejected { .. } | Self::OwnerNotCreated(_) => "fix the cause, and repeat the command".to_owned(),
-            Self::KindNotServed(_) => "install a CRD that serves this version, or convert the manifest to a served version".to_owned(),
-            Self::WaitTimedOut(_) => "check the conditions and finalizers of that object, and repeat the command".to_owned(),
+            Self::ObjectRejected { .. } | Self::OwnerNotCreated(_) => {
+                "fix the cause, and repeat the command".to_owned()
+            }
+            Self::KindNotServed { .. } => {
+                "check the spelling, install the CRD, or convert the manifest to a served version"
+                    .to_owned()
+            }
+            Self::WaitTimedOut(_) => {
+                "check the conditions and finalizers of that object, and repeat the command"
+                    .to_owned()
+            }
             Self::ObjectDeleted => "stop that client, and repeat the command".to_owned(),
-            Self::ManagersNotRestored => "undo your edits of managedFields, and repeat the command".to_owned(),
-            Self::OwnerMissing(_) => "delete the object manually when it is no longer needed".to_owned(),
+            Self::ManagersNotRestored => {
+                "undo your edits of managedFields, and repeat the command".to_owned()
+            }
+            Self::OwnerMissing(_) => {
+                "delete the object manually when it is no longer needed".to_owned()
+            }
             Self::ObjectDiffers(name) => format!("to replace it, add --overwrite {name}"),
             Self::VolumeReleased(name) => {
                 let patch = r#"{"spec":{"claimRef":{"uid":null,"resourceVersion":null}}}"#;
                 format!("run: kubectl patch pv {name} -p '{patch}'")
             }
-            Self::VolumeTaken(_) => "if that PVC is gone, remove the volume's spec.claimRef".to_owned(),
-            Self::VolumeMissing(_) => "recover the PersistentVolume if its disk still exists; for an empty volume, \
-                 delete the PVC, and recreate it without spec.volumeName".to_owned(),
+            Self::VolumeTaken(_) => {
+                "if that PVC is gone, remove the volume's spec.claimRef".to_owned()
+            }
+            Self::VolumeMissing(_) => {
+                "recover the PersistentVolume if its disk still exists; for an empty volume, \
+                 delete the PVC, and recreate it without spec.volumeName"
+                    .to_owned()
+            }
         }
     }
 
     fn severity(&self) -> Severity {
         match self {
             Self::ObjectRejected { .. }
-            | Self::KindNotServed(_)
+            | Self::KindNotServed { .. }
             | Self::WaitTimedOut(_)
             | Self::ObjectDeleted
             | Self::OwnerNotCreated(_)
