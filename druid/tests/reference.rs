@@ -352,6 +352,11 @@ fn documented_codes(text: &mut String) {
             "Finding",
         ),
         (
+            "Incomplete selections of `druid objects`",
+            "objects/src/shortfall.rs",
+            "Shortfall",
+        ),
+        (
             "Rehearsal warnings",
             "rehearse/src/logic/warnings.rs",
             "Warning",
@@ -360,6 +365,11 @@ fn documented_codes(text: &mut String) {
             "Incomplete results of `druid objects` and `druid diff`",
             "objects/src/problem.rs",
             "ObjectProblem",
+        ),
+        (
+            "Problems of `kubectl druid recreate`",
+            "kubectl/src/logic/recreate/problem.rs",
+            "RecreateProblem",
         ),
     ] {
         writeln!(text, "\n## {title}").unwrap();
