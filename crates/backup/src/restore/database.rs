@@ -102,11 +102,11 @@ pub fn replay(
 }
 
 /// The destination of a replay.
-pub(super) struct Output<'a, K, T> {
+pub(crate) struct Output<'a, K, T> {
     /// Returns an empty sink for each attempt.
-    pub(super) open: &'a dyn Fn() -> io::Result<K>,
+    pub(crate) open: &'a dyn Fn() -> io::Result<K>,
     /// Completes the sink after its last row. Returns the number of bytes written, and the result.
-    pub(super) finish: &'a dyn Fn(K) -> io::Result<(u64, T)>,
+    pub(crate) finish: &'a dyn Fn(K) -> io::Result<(u64, T)>,
 }
 
 /// Verifies every object. If one is corrupt, the replay restarts without it.
@@ -114,7 +114,7 @@ pub(super) struct Output<'a, K, T> {
 /// Garbage collection can delete a listed snapshot before the restore reads it. The restore then restarts from a new
 /// listing, but only if that listing [supersedes](Listing::supersedes) the old one. A deleted last delta therefore fails
 /// the restore instead of shortening it.
-pub(super) fn replay_into<K: Sink<Error = DrainError<io::Error>>, T>(
+pub(crate) fn replay_into<K: Sink<Error = DrainError<io::Error>>, T>(
     source: &RestoreSource<'_>,
     plan: &Plan,
     output: &Output<'_, K, T>,
