@@ -39,6 +39,7 @@ mod stores_commands;
 mod stores_installed;
 mod tuning;
 mod untrusted;
+mod usage;
 
 /// Cargo's test discovery is disabled, so a file that is not declared above would never run.
 #[test]

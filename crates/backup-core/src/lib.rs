@@ -37,6 +37,7 @@ pub mod rpo;
 pub mod snapshotter;
 pub mod timeline;
 mod timeline_id;
+pub mod usage;
 #[cfg(feature = "kubernetes")]
 pub mod verification;
 pub mod versions;

@@ -14,5 +14,6 @@ pub mod recipients;
 pub mod restore;
 pub mod snapshot;
 mod table;
+pub mod usage;
 pub mod verify;
 pub mod warnings;
