@@ -64,9 +64,12 @@ fn deltas(live: &Live) -> Vec<PathBuf> {
 
 /// Compares the sizes of a new full snapshot and of the member's file with etcd's status, and returns the former.
 fn assert_sizes_match_etcd(live: &Live) -> Value {
-    // Each snapshot commits a transaction, which releases the pages that earlier ones have freed.
-    for _ in 0..2 {
-        put(live.url(), "tick", b"");
+    // The first writes move the end of the history to a small page. Each snapshot commits a transaction, which releases
+    // the pages that earlier ones have freed.
+    for writes in [8, 1, 1] {
+        for _ in 0..writes {
+            put(live.url(), "tick", b"");
+        }
         live.once("full");
     }
     let status = call(live.url(), "/v3/maintenance/status", &json!({}));
@@ -94,7 +97,7 @@ fn sizes_match_etcd_before_and_after_compaction_and_defragmentation() {
         let size = |snapshot: &Value, field: &str| snapshot[field].as_u64().unwrap();
 
         let filled = assert_sizes_match_etcd(&live);
-        assert_eq!(filled["history_bytes"], 50 * WRITE_BYTES + "tick".len());
+        assert_eq!(filled["history_bytes"], 50 * WRITE_BYTES + 9 * "tick".len());
         assert_eq!(
             usage(&live, "store", 0)["most_history_keys"][0]["name"],
             LOOPING
@@ -102,7 +105,7 @@ fn sizes_match_etcd_before_and_after_compaction_and_defragmentation() {
 
         compact(live.url(), revision);
         let compacted = assert_sizes_match_etcd(&live);
-        assert_eq!(compacted["history_bytes"], 3 * "tick".len());
+        assert_eq!(compacted["history_bytes"], 19 * "tick".len());
         assert!(size(&compacted, "free_bytes") > 900_000, "{compacted}");
 
         ask("POST", live.url(), "/v3/maintenance/defragment", &json!({}));
