@@ -83,7 +83,9 @@ pub(super) fn run(bench: &Bench, bytes: u64) -> Result<()> {
     drop(etcd);
     fs::remove_dir_all(data)?;
     let mut restores = comparison.restore(original, &[&full[..], &chains].concat())?;
-    restores.push(comparison.export(&chains[0])?);
+    let export = ["--namespace=team-1", "--export", "--show-secrets"];
+    restores.push(comparison.query("Export of a namespace", "objects", &export, &chains[0])?);
+    restores.push(comparison.query("Usage report", "usage", &[], &chains[0])?);
 
     println!(
         "\nDatabase of {}, {} compressed. The chain with {} deltas has {}. A plain write with fsync takes {}.\n",
@@ -222,17 +224,15 @@ impl Comparison<'_> {
         Ok(rows)
     }
 
-    fn export(&self, store: &Store) -> Result<Row> {
-        let mut export = self.bench.druid("objects");
-        export
-            .args(&store.args)
-            .arg("--temp-dir")
-            .arg(&self.bench.dir);
-        export.args(["--namespace=team-1", "--export", "--show-secrets"]);
+    fn query(&self, title: &str, subcommand: &str, flags: &[&str], store: &Store) -> Result<Row> {
+        let mut query = self.bench.druid(subcommand);
+        query.args(&store.args).args(flags);
+        query.arg("--temp-dir").arg(&self.bench.dir);
+
         Ok(Row {
-            name: format!("Export of a namespace, {}", store.name),
+            name: format!("{title}, {}", store.name),
             costs: (0..self.bench.runs)
-                .map(|_| self.measure(&mut export))
+                .map(|_| self.measure(&mut query))
                 .collect::<Result<_>>()?,
             ..Row::default()
         })
