@@ -38,6 +38,7 @@ mod ownership;
 mod parse;
 mod problem;
 mod pull_secrets;
+mod query_pod;
 mod reader;
 mod secondary;
 mod secrets;
@@ -84,6 +85,7 @@ pub use network_policy::{AllowedPeers, NetworkPolicies, network_policy, network_
 pub use objects::{Objects, Runtime, Services, objects};
 pub use ownership::{NotOwned, check_ownership, detach, is_owned_by};
 pub use problem::{Notice, SpecError, SpecErrors};
+pub use query_pod::{BackupAccess, QUERY_CONTAINER, QUERY_PROVIDER_CONFIG, QueryPodOptions};
 pub use secrets::{
     CertificateReference, SecretReference, TLS_CERTIFICATE, certificates, missing_secrets,
     secret_references,

@@ -2,11 +2,11 @@
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
-    Container, EmptyDirVolumeSource, EnvVar, PodSpec, PodTemplateSpec, Volume, VolumeMount,
+    Container, EmptyDirVolumeSource, PodSpec, PodTemplateSpec, Volume, VolumeMount,
 };
 
 use super::inputs::RenderInputs;
-use super::job_pod::job_pod;
+use super::job_pod::{can_hold_credentials, is_portable, job_pod, store_egress_labels};
 use super::meta;
 use super::problem::SpecErrors;
 use super::security;
@@ -47,10 +47,7 @@ pub(crate) fn compaction_job_beside(
         "etcd-snapshot-compaction-job",
     );
     let labels = metadata.labels.get_or_insert_default();
-    for network in ["dns", "private-networks", "public-networks"] {
-        let label = format!("networking.gardener.cloud/to-{network}");
-        labels.insert(label, "allowed".to_owned());
-    }
+    labels.extend(store_egress_labels());
 
     let seconds = inputs.settings.compaction_deadline.0.as_secs();
     let deadline = i64::try_from(seconds).unwrap_or(i64::MAX);
@@ -88,19 +85,8 @@ fn container(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>)
             .cloned(),
     );
     let mut env = sidecar::environment(Some(store));
-    // A reference to a member's container cannot be resolved in this pod.
-    let is_portable = |it: &&EnvVar| {
-        it.value_from
-            .as_ref()
-            .is_none_or(|it| it.resource_field_ref.is_none())
-    };
-    env.extend(
-        pods.backup_additions
-            .env
-            .iter()
-            .filter(is_portable)
-            .cloned(),
-    );
+    let added = pods.backup_additions.env.iter();
+    env.extend(added.filter(|it| is_portable(it)).cloned());
     let mut container = Container {
         args: Some(arguments(spec, pods, store, inputs)),
         env: Some(env),
@@ -193,7 +179,7 @@ fn volumes(
 /// Returns the user's volumes from which the sidecar may read a token or a CA bundle.
 fn credential_volumes(pods: &Pods) -> impl Iterator<Item = &Volume> {
     pods.volumes.iter().filter(|volume| {
-        (volume.projected.is_some() || volume.secret.is_some() || volume.config_map.is_some())
+        can_hold_credentials(volume)
             && pods
                 .backup_additions
                 .mounts

@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 
 use druid_api::names;
-use k8s_openapi::api::core::v1::{Affinity, PodReadinessGate, PodSpec, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{
+    Affinity, EnvVar, PodReadinessGate, PodSpec, PodTemplateSpec, Volume,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use kube_core::{Selector, SelectorExt as _};
 
@@ -83,6 +85,27 @@ pub(super) fn job_pod(
             ..own
         }),
     }
+}
+
+/// Returns the labels with which Gardener's network policies let a pod reach a backup store.
+pub(super) fn store_egress_labels() -> Labels {
+    let mut labels = Labels::new();
+    for network in ["dns", "private-networks", "public-networks"] {
+        let label = format!("networking.gardener.cloud/to-{network}");
+        labels.insert(label, "allowed".to_owned());
+    }
+    labels
+}
+
+/// A reference to the resources of a member's container cannot be resolved in another pod.
+pub(super) fn is_portable(variable: &EnvVar) -> bool {
+    let source = variable.value_from.as_ref();
+    source.is_none_or(|source| source.resource_field_ref.is_none())
+}
+
+/// Returns whether a volume is of a kind that provides tokens and CA bundles, and that any pod can mount.
+pub(super) fn can_hold_credentials(volume: &Volume) -> bool {
+    volume.projected.is_some() || volume.secret.is_some() || volume.config_map.is_some()
 }
 
 fn annotations(mut inherited: BTreeMap<String, String>, pod: &PodSpec) -> BTreeMap<String, String> {

@@ -17,6 +17,8 @@ use super::spec::{GarbageCollection, Pods, Spec, Tls, User};
 use super::store::Provider;
 use super::store::{Role, Store, mount, variables};
 
+pub(super) const CONTAINER: &str = "backup-restore";
+
 /// The environment variable with the DNS name of the peer Service.
 pub(super) const PEER_SERVICE: &str = "PEER_SERVICE";
 
@@ -35,7 +37,7 @@ pub(super) fn container(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> 
         env: Some(own_environment(spec, pods)),
         image: Some(image(pods, inputs.images)),
         image_pull_policy: Some("IfNotPresent".to_owned()),
-        name: "backup-restore".to_owned(),
+        name: CONTAINER.to_owned(),
         ports: Some(vec![port("server", spec.ports.backup)]),
         resources: Some(pods.backup_resources.clone()),
         security_context: Some(security::of_container(pods.user)),

@@ -5,6 +5,7 @@
 mod bootstrap;
 mod encryption;
 mod jobs;
+mod query_pod;
 mod tls;
 
 use druid_api::{self as api, names};
