@@ -45,6 +45,7 @@ pub(super) fn choices(mut command: Command, words: &[OsString]) -> Choices {
     let mut at = &command;
     let mut wants: Option<&Arg> = None;
     let mut connection = Connection::default();
+    let mut positionals = 0;
     for word in before {
         if let Some(wanted) = wants.take() {
             connection.set(wanted.get_id().as_str(), word);
@@ -57,8 +58,16 @@ pub(super) fn choices(mut command: Command, words: &[OsString]) -> Choices {
         wants = flag(at, word);
         if let Some(inner) = at.find_subcommand(word.as_ref()) {
             at = inner;
+            positionals = 0;
+        } else if !word.starts_with('-') {
+            positionals += 1;
         }
     }
+    // In a query, a -n that is not the global flag selects objects in the backup.
+    if flag(at, "-n").is_some_and(|namespace| !namespace.is_global_set()) {
+        connection.namespace = None;
+    }
+
     let mut text = String::new();
     let mut choice = |name: &str, help: String| {
         if name.starts_with(last) {
@@ -87,8 +96,7 @@ pub(super) fn choices(mut command: Command, words: &[OsString]) -> Choices {
             let help = inner.get_about().map(ToString::to_string);
             choice(inner.get_name(), help.unwrap_or_default());
         }
-        let mut named = at.get_positionals().filter_map(|it| it.get_value_names());
-        if named.any(|it| it.iter().any(|it| it == ETCD)) {
+        if takes_etcd(at, positionals) {
             return Choices::Etcds {
                 begins: last.to_owned(),
                 connection,
@@ -96,6 +104,13 @@ pub(super) fn choices(mut command: Command, words: &[OsString]) -> Choices {
         }
     }
     Choices::These(text + NO_FILES + "\n")
+}
+
+/// Returns whether the positional argument at `index` is an Etcd. The last positional argument may be repeatable.
+fn takes_etcd(command: &Command, index: usize) -> bool {
+    let positional = command.get_positionals().take(index + 1).last();
+    let names = positional.and_then(Arg::get_value_names);
+    names.is_some_and(|names| names.iter().any(|name| name == ETCD))
 }
 
 /// Returns the flag that `word` names, if that flag takes a value.
@@ -144,6 +159,8 @@ mod tests {
             ("upgrade pause --kubec", &["--kubeconfig"], NO_FILES),
             ("upgrade pause --kubeconfig ", &[], FILES),
             ("-n do", &[], NO_FILES),
+            ("objects main --exp", &["--export"], NO_FILES),
+            ("objects main c", &[], NO_FILES),
         ] {
             let choices = choices.iter().map(ToString::to_string).collect();
             assert_eq!(of(line), (choices, last.to_owned()), "{line}");
@@ -155,6 +172,8 @@ mod tests {
         for (line, begins, asks) in [
             ("doctor ma", "ma", ""),
             ("doctor ", "", ""),
+            ("objects -n shop m", "m", ""),
+            ("get -n shoot m", "m", "-n shoot"),
             ("doctor -o json shoot/", "shoot/", ""),
             ("upgrade pause main se", "se", ""),
             ("-n shoot defrag m", "m", "-n shoot"),

@@ -51,6 +51,11 @@ impl Cluster {
         }
     }
 
+    /// Returns this connection for the namespace of the kubeconfig context, regardless of `-n`.
+    pub(super) fn at_context_namespace(&self) -> Self {
+        self.at(&self.config.default_namespace)
+    }
+
     /// Returns this connection for the Etcd's namespace, and the Etcd's name.
     pub(super) fn for_etcd(&self, etcd: &Name) -> (Self, String) {
         let Name { namespace, name } = etcd;

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use druid_common::kubeconfig::why;
 use druid_etcd::members::MembersError;
+use druid_upgrade::problem::Diagnostic as _;
 use kube::config::{InClusterError, KubeconfigError};
 use thiserror::Error;
 
+use crate::logic::query::problem::QueryProblem;
 use crate::logic::{InvalidChange, NotChosen, Unanswered};
 
 #[derive(Debug, Error)]
@@ -136,6 +138,10 @@ pub(super) enum KubectlError {
     NotChosen(#[from] NotChosen),
     #[error(transparent)]
     Unanswered(#[from] Unanswered),
+    #[error("{}; {}", .0.problem(), .0.remedy())]
+    Query(#[from] QueryProblem),
+    #[error("cannot install the signal handlers: {0}")]
+    Signals(std::io::Error),
     /// The user declined the confirmation prompt.
     #[error("nothing was changed")]
     Declined,
@@ -194,6 +200,8 @@ impl KubectlError {
             | Self::InvalidChange { .. }
             | Self::NotChosen(_)
             | Self::Unanswered(_)
+            | Self::Query(_)
+            | Self::Signals(_)
             | Self::Declined
             | Self::Task { .. }
             | Self::TaskDeadline { .. } => false,
