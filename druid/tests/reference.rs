@@ -352,6 +352,11 @@ fn documented_codes(text: &mut String) {
             "Finding",
         ),
         (
+            "Failed backup queries of `kubectl druid`",
+            "kubectl/src/logic/query/problem.rs",
+            "QueryProblem",
+        ),
+        (
             "Rehearsal warnings",
             "rehearse/src/logic/warnings.rs",
             "Warning",

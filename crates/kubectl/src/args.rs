@@ -1,6 +1,7 @@
 //! The plugin's command line.
 
 mod create;
+pub(super) mod query;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,7 +22,7 @@ pub(super) const ETCD: &str = "ETCD";
 
 /// Create and inspect Etcds in a Kubernetes cluster, follow their upgrades, and request snapshots.
 ///
-/// Specify an Etcd as NAME or NAMESPACE/NAME. Every command supports -o json and -o yaml.
+/// Specify an Etcd as NAME or NAMESPACE/NAME. Most commands support -o json and -o yaml.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Install this binary in your PATH as kubectl-druid to run it as `kubectl druid ...`.
@@ -70,6 +71,10 @@ Exit codes: 0 no blockers; 1 a blocker was found, or a check could not run.")]
     },
     Doctor(Box<DoctorArgs>),
     RestorePlan(Box<RestorePlanArgs>),
+    #[command(flatten)]
+    Query(Box<query::QueryArgs>),
+    #[command(subcommand, hide = true)]
+    QueryAgent(query::AgentCommand),
     Move(Box<MoveArgs>),
     Takeover(TakeoverArgs),
     SwitchBack(SwitchBackArgs),

@@ -19,6 +19,7 @@ mod maintenance;
 mod move_cluster;
 mod output;
 mod preflight;
+mod query;
 mod reconciliation;
 mod recover;
 mod replace;
@@ -139,6 +140,9 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
         version::run(version);
         return Ok(ExitCode::SUCCESS);
     }
+    if let Command::QueryAgent(command) = &args.command {
+        return Ok(query::agent::run(command).await);
+    }
     let cluster = args.connection.open().await?;
     let changed = |args, request| Box::pin(change::run(&cluster, args, request));
     match &args.command {
@@ -188,7 +192,8 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
         Command::Move(it) => Box::pin(move_cluster::run(&args.connection, &cluster, it)).await?,
         Command::Takeover(it) => return Box::pin(takeover::run(&cluster, it)).await,
         Command::SwitchBack(it) => return Box::pin(switch_back::run(&cluster, it)).await,
-        Command::Version(_) => {}
+        Command::Query(args) => return Box::pin(query::run(&cluster, args)).await,
+        Command::Version(_) | Command::QueryAgent(_) => {}
     }
     Ok(ExitCode::SUCCESS)
 }

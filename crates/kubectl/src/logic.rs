@@ -16,6 +16,7 @@ mod maintenance;
 pub mod move_cluster;
 mod preflight;
 mod progress;
+pub mod query;
 mod reconciliation;
 mod recovery;
 mod replacement;
