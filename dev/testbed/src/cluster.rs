@@ -26,7 +26,7 @@ mod store;
 mod tools;
 
 pub use control_plane::{ControlPlane, ControlPlaneError};
-pub use helm::{helm, helm_in};
+pub use helm::{helm, helm_4_in, helm_in};
 pub use kustomize::kustomize;
 pub use layout::Layout;
 pub use name::{ClusterName, NameError};

@@ -42,6 +42,18 @@ const KUBERNETES: Packages = Packages {
     otherwise: "set DRUID_KUBERNETES to a directory with the binaries of Kubernetes 1.34, coredns and helm",
 };
 
+/// Helm 4 uses server-side apply, unlike the Helm 3 with which the chart is tested and released.
+pub(super) const HELM_4: Packages = Packages {
+    name: "helm-4",
+    packages: &[Package {
+        file: "kubernetes-helm-4.2.0-h519d9b9_0.conda",
+        sha256: "3ffe57d53a8e727ac8c896efad0c2cd334bda2aa9d79332a0b63beccbbff693b",
+        megabytes: 15,
+        programs: &["helm"],
+    }],
+    otherwise: "run the slow tests on a Linux x86-64 machine that reaches conda-forge",
+};
+
 /// The DNS server of every Kubernetes version.
 pub const COREDNS: Package = Package {
     file: "coredns-1.8.4-ha8f183a_0.tar.bz2",
