@@ -357,6 +357,11 @@ fn documented_codes(text: &mut String) {
             "QueryProblem",
         ),
         (
+            "Incomplete selections of `druid objects`",
+            "objects/src/shortfall.rs",
+            "Shortfall",
+        ),
+        (
             "Rehearsal warnings",
             "rehearse/src/logic/warnings.rs",
             "Warning",
