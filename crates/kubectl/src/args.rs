@@ -2,6 +2,7 @@
 
 mod create;
 pub(super) mod query;
+mod recreate;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use druid_util::duration::{DurationError, GoDuration};
 use jiff::Timestamp;
 
 pub(super) use self::create::CreateArgs;
+pub(super) use self::recreate::RecreateArgs;
 use super::connect::Connection;
 use crate::logic::{Filter, Name, TargetArgs};
 
@@ -85,6 +87,7 @@ Exit codes: 0 no blockers; 1 a blocker was found, or a check could not run.")]
     Replace(ReplaceArgs),
     Recover(RecoverArgs),
     Restore(Box<RestoreArgs>),
+    Recreate(RecreateArgs),
     RotateCa(RotateCaArgs),
     Tasks(TasksArgs),
     /// Trigger, suspend or resume the reconciliation of Etcds.

@@ -22,6 +22,7 @@ mod preflight;
 mod query;
 mod reconciliation;
 mod recover;
+mod recreate;
 mod replace;
 mod resources;
 mod restore;
@@ -190,6 +191,9 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
         },
         Command::ListResources(of) => return Box::pin(resources::run(&cluster, of)).await,
         Command::Move(it) => Box::pin(move_cluster::run(&args.connection, &cluster, it)).await?,
+        Command::Recreate(it) => {
+            return Ok(Box::pin(recreate::run(&args.connection, &cluster, it)).await);
+        }
         Command::Takeover(it) => return Box::pin(takeover::run(&cluster, it)).await,
         Command::SwitchBack(it) => return Box::pin(switch_back::run(&cluster, it)).await,
         Command::Query(args) => return Box::pin(query::run(&cluster, args)).await,

@@ -19,6 +19,7 @@ mod progress;
 pub mod query;
 mod reconciliation;
 mod recovery;
+pub mod recreate;
 mod replacement;
 mod resources;
 pub mod restore_plan;
