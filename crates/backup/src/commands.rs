@@ -16,5 +16,6 @@ pub mod restore;
 mod selection;
 pub mod snapshot;
 mod table;
+pub mod usage;
 pub mod verify;
 pub mod warnings;
