@@ -29,29 +29,42 @@ const DEFAULT_PROVIDER_KEY: &str = "encryption-configuration.yaml";
 struct Definition {
     name: &'static str,
     local_args: fn(Command) -> Command,
+    /// One of these arguments is required. The local command cannot enforce that, because its `STORE` is optional or
+    /// can be followed by a second store.
+    requires_any: &'static [&'static str],
     example: &'static str,
 }
 
-const QUERIES: [Definition; 4] = [
+const QUERIES: [Definition; 5] = [
     Definition {
         name: "history",
         local_args: commands::history::Args::augment_args,
+        requires_any: &[],
         example: "cm settings -n shop --since '2h ago'",
     },
     Definition {
         name: "diff",
         local_args: commands::diff::Args::augment_args,
+        requires_any: &["from_revision", "from_time"],
         example: "-n shop --from-time '1h ago' --patch",
     },
     Definition {
         name: "get",
         local_args: commands::get::Args::augment_args,
+        requires_any: &["key", "keys_only"],
         example: "/config/app --to-revision 4711 > value",
     },
     Definition {
         name: "objects",
         local_args: commands::objects::Args::augment_args,
+        requires_any: &[],
         example: "-n shop --deleted-since '1h ago' --export --show-secrets > shop.yaml",
+    },
+    Definition {
+        name: "usage",
+        local_args: commands::usage::Args::augment_args,
+        requires_any: &[],
+        example: "--since '24h ago'",
     },
 ];
 
@@ -131,10 +144,9 @@ impl Definition {
                 [flag.clone(), provider_secret_arg()].map(|it| it.help_heading("Encryption")),
             );
         }
-        if self.name == "diff" {
-            // `druid diff` can compare two files instead.
-            let start = ArgGroup::new("start").args(["from_revision", "from_time"]);
-            command = command.group(start.required(true));
+        if !self.requires_any.is_empty() {
+            let group = ArgGroup::new("required").args(self.requires_any);
+            command = command.group(group.multiple(true).required(true));
         }
         command
     }
@@ -178,7 +190,9 @@ impl Definition {
             Some(arg) => NamespaceFlag::SelectsObjects(typed_values(arg, matches)?.pop()),
             None => NamespaceFlag::SelectsEtcd,
         };
-        let prints_value = self.name == "get" && value(matches, "output") == Some(Format::Text);
+        let prints_value = self.name == "get"
+            && value(matches, "output") == Some(Format::Text)
+            && value(matches, "keys_only") != Some(true);
 
         Ok(QueryArgs {
             command: self.name,
@@ -372,6 +386,18 @@ mod tests {
             meaning("objects main -n a"),
             NamespaceFlag::SelectsObjects(Some("a".to_owned()))
         );
+    }
+
+    #[test]
+    fn only_a_raw_value_is_escaped_for_a_terminal() {
+        for (line, content) in [
+            ("get main key", Content::Value),
+            ("get main key -o json", Content::Text),
+            ("get main --keys-only", Content::Text),
+            ("usage main", Content::Text),
+        ] {
+            assert_eq!(parse(line).unwrap().content, content, "{line}");
+        }
     }
 
     #[test]
