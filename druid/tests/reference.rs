@@ -352,6 +352,11 @@ fn documented_codes(text: &mut String) {
             "Finding",
         ),
         (
+            "Failed backup queries of `kubectl druid`",
+            "kubectl/src/logic/query/problem.rs",
+            "QueryProblem",
+        ),
+        (
             "Incomplete selections of `druid objects`",
             "objects/src/shortfall.rs",
             "Shortfall",

@@ -19,6 +19,7 @@ mod maintenance;
 mod move_cluster;
 mod output;
 mod preflight;
+mod query;
 mod reconciliation;
 mod recover;
 mod recreate;
@@ -141,6 +142,9 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
         print_version(version);
         return Ok(ExitCode::SUCCESS);
     }
+    if let Command::QueryAgent(command) = &args.command {
+        return Ok(query::agent::run(command).await);
+    }
     let cluster = args.connection.open().await?;
     let changed = |args, request| Box::pin(change::run(&cluster, args, request));
     match &args.command {
@@ -193,7 +197,8 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
         }
         Command::Takeover(it) => return Box::pin(takeover::run(&cluster, it)).await,
         Command::SwitchBack(it) => return Box::pin(switch_back::run(&cluster, it)).await,
-        Command::Version(_) => {}
+        Command::Query(args) => return Box::pin(query::run(&cluster, args)).await,
+        Command::Version(_) | Command::QueryAgent(_) => {}
     }
     Ok(ExitCode::SUCCESS)
 }
