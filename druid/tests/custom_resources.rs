@@ -352,6 +352,7 @@ async fn status_scale_and_columns_are_served() {
             "lastTransitionTime": "2026-11-24T10:20:30Z", "lastUpdateTime": "2026-11-24T10:20:30Z",
         }],
         "upgrade": { "phase": "Rolling", "reason": "ComingUp" },
+        "version": "3.4.34,3.5.27",
     }});
     let params = PatchParams::default();
     etcds
@@ -386,10 +387,10 @@ async fn status_scale_and_columns_are_served() {
     };
     let etcds = columns("etcds");
     let expected = "NAME,READY,QUORATE,ALL MEMBERS READY,BACKUP READY,CLUSTER ID MISMATCH,AGE,\
-                    CLUSTER SIZE,CURRENT REPLICAS,READY REPLICAS,UPGRADE,UPGRADE REASON";
+                    CLUSTER SIZE,CURRENT REPLICAS,READY REPLICAS,UPGRADE,UPGRADE REASON,VERSION";
     assert_eq!(etcds[0].join(","), expected);
     assert_eq!(etcds[1][..3], ["main", "true", "True"]);
-    assert!(etcds[1].ends_with(&["Rolling".to_owned(), "ComingUp".to_owned()]));
+    assert!(etcds[1].ends_with(&["Rolling", "ComingUp", "3.4.34,3.5.27"].map(str::to_owned)));
     let task = json!({ "config": { "onDemandSnapshot": { "type": "full" } }, "etcdName": "main" });
     create(&client, "served", &object("EtcdOpsTask", &task))
         .await

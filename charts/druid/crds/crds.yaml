@@ -51,6 +51,9 @@ spec:
       name: Upgrade Reason
       priority: 1
       type: string
+    - jsonPath: .status.version
+      name: Version
+      type: string
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -2979,7 +2982,9 @@ spec:
                     format: date-time
                     type: string
                   runID:
-                    description: "Identifier of the operation: the UID and generation of the Etcd."
+                    description: |-
+                      Identifier of the operation: the UID and generation of the Etcd. It ends with a space and `UpdateBlocked` while
+                      other work blocks a rolling update.
                     type: string
                   state:
                     description: "State of the operation: `Processing`, `Succeeded`, `Error` or `Requeue`."
@@ -3440,6 +3445,11 @@ spec:
                     format: date-time
                     type: string
                 type: object
+              version:
+                description: |-
+                  etcd versions that the members last reported, in ascending order and separated by commas, such as `3.5.27` or, during
+                  an upgrade, `3.4.34,3.5.27`. A version is removed only when all members respond.
+                type: string
             type: object
         required:
         - spec
@@ -3988,8 +3998,8 @@ spec:
                       removeVolumes:
                         description: |-
                           Whether to replace the PVCs of the members that rejoin. If false, their old data is moved aside on the same
-                          volume. A PVC in phase `Lost` is always replaced; any other only if its member has reported its data. Default:
-                          false.
+                          volume. A PVC in phase `Lost` is always replaced; any other only if its member has reported its data, and is not
+                          in `status.result.skippedMembers`. Default: false.
                         type: boolean
                       scaleDownTimeout:
                         default: 60s
@@ -4376,7 +4386,9 @@ spec:
                     - timeline
                     type: object
                   skippedMembers:
-                    description: Members whose data `allowDataLoss` has skipped. The recovery keeps their PVCs.
+                    description: |-
+                      Members whose volumes `possibleLoss` names, because their unused data may have writes that the recovered cluster
+                      lacks. The recovery keeps their PVCs even with `removeVolumes`, unless a PVC is in phase `Lost`.
                     items:
                       type: string
                     type: array

@@ -101,7 +101,8 @@ pub struct LastOperation {
     pub state: String,
     /// Human-readable description of the operation.
     pub description: String,
-    /// Identifier of the operation: the UID and generation of the Etcd.
+    /// Identifier of the operation: the UID and generation of the Etcd. It ends with a space and `UpdateBlocked` while
+    /// other work blocks a rolling update.
     #[serde(rename = "runID")]
     pub run_id: String,
     /// Last time the operation was updated.

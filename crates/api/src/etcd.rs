@@ -125,6 +125,8 @@ use super::schema::{DNS_LABEL, immutable, rule};
         json_path = ".status.upgrade.reason",
         priority = 1
     ),
+    // Last, so that the other columns have the same positions as with etcd-druid, also with `-o wide`.
+    printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
     crates(kube_core = "::kube_core")
 )]
 #[serde(rename_all = "camelCase")]

@@ -175,8 +175,8 @@ pub struct RecoverFromQuorumLoss {
     /// disks are broken. This can lose more data than necessary. Default: false.
     pub allow_data_loss: Option<bool>,
     /// Whether to replace the PVCs of the members that rejoin. If false, their old data is moved aside on the same
-    /// volume. A PVC in phase `Lost` is always replaced; any other only if its member has reported its data. Default:
-    /// false.
+    /// volume. A PVC in phase `Lost` is always replaced; any other only if its member has reported its data, and is not
+    /// in `status.result.skippedMembers`. Default: false.
     pub remove_volumes: Option<bool>,
     /// Whether to recover without the members of a joined Etcd that the operator cannot reach, for example in another
     /// Kubernetes cluster. They must be stopped. Writes that only they or their backup have are lost. Default: false.
@@ -340,7 +340,8 @@ pub struct TaskResult {
     pub possible_loss: Option<String>,
     /// Etcd that shares the cluster, as `namespace/name`. The recovery includes its members and its backup.
     pub joined_etcd: Option<String>,
-    /// Members whose data `allowDataLoss` has skipped. The recovery keeps their PVCs.
+    /// Members whose volumes `possibleLoss` names, because their unused data may have writes that the recovered cluster
+    /// lacks. The recovery keeps their PVCs even with `removeVolumes`, unless a PVC is in phase `Lost`.
     pub skipped_members: Option<Vec<String>>,
     /// Members that had not rejoined when the recovery ended, because their nodes are down or their disks are broken.
     pub missing_members: Option<Vec<String>>,

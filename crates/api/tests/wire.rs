@@ -168,7 +168,7 @@ const OTHERWISE: [&str; 6] = [
 ];
 
 /// Intended additions to etcd-druid's CRD.
-const MORE: [&str; 31] = [
+const MORE: [&str; 32] = [
     r#"Etcd.spec required ["replicas"]"#,
     "Etcd.spec.labels default {}",
     "Etcd.spec.etcd default {}",
@@ -198,6 +198,7 @@ const MORE: [&str; 31] = [
     "Etcd.status.bootstrap",
     "Etcd.status.observedSpec",
     "Etcd.status.upgrade",
+    "Etcd.status.version",
     "is an immutable field.",
     ".volumeClaimTemplate.metadata.",
 ];

@@ -48,6 +48,9 @@ pub struct EtcdStatus {
     pub selector: Option<String>,
     /// Existing cluster that the members have joined. Set until all of its original members are removed.
     pub bootstrap_with_existing_cluster: Option<JoinedCluster>,
+    /// etcd versions that the members last reported, in ascending order and separated by commas, such as `3.5.27` or, during
+    /// an upgrade, `3.4.34,3.5.27`. A version is removed only when all members respond.
+    pub version: Option<String>,
     /// Status of the current or most recent upgrade, rollback or rolling update.
     pub upgrade: Option<UpgradeStatus>,
     /// Progress and result of `spec.bootstrap`.

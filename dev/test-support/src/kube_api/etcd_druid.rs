@@ -4,11 +4,12 @@ use druid_api::own_fields::OWN_FIELDS;
 use serde_json::{Value, json};
 
 /// The fields besides [`OWN_FIELDS`] that etcd-druid's CRDs lack, by kind.
-const OTHER_FIELDS: [(&str, &str); 11] = [
+const OTHER_FIELDS: [(&str, &str); 12] = [
     ("Etcd", "spec.etcd.additionalAdvertisedURLs"),
     ("Etcd", "status.bootstrap"),
     ("Etcd", "status.observedSpec"),
     ("Etcd", "status.upgrade"),
+    ("Etcd", "status.version"),
     ("EtcdOpsTask", "spec.config.onDemandMaintenance"),
     ("EtcdOpsTask", "spec.config.onDemandSnapshotCompaction"),
     ("EtcdOpsTask", "spec.config.recoverFromQuorumLoss"),
@@ -47,6 +48,7 @@ pub fn like_etcd_druid(mut crd: Value) -> Value {
     let columns = crd.pointer_mut("/spec/versions/0/additionalPrinterColumns");
     if let Some(Value::Array(columns)) = columns {
         columns.retain(|it| !it["jsonPath"].to_string().contains(".upgrade"));
+        columns.retain(|it| it["jsonPath"] != ".status.version");
     }
     crd
 }
