@@ -48,6 +48,7 @@ mod start_problems;
 mod tests;
 mod timing;
 pub mod unreadable;
+mod version;
 
 use druid_api::EtcdStatus;
 use druid_api::conditions::{BY_STATUS, Finding, Kind, Truth, awaiting_operator, find, merge};
@@ -68,6 +69,7 @@ pub(crate) use quorum::NOT_CHECKED;
 pub use restored::restore_bump;
 pub use scaling::is_scale_out_reason;
 pub use start_problems::{not_started, start_warning};
+pub use version::reported_versions;
 
 /// The status to write, and how long it stays valid.
 #[derive(Clone, Debug, PartialEq)]
@@ -96,6 +98,7 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
         let before = status.members.take().unwrap_or_default();
         let written = members::written(&members, &before, timing);
         status.members = (!written.is_empty()).then_some(written);
+        status.version = version::member_versions(inputs);
         history::note(inputs, &members, &mut status, &mut timing);
         conditions(inputs, &members, &mut timing)
     };

@@ -49,6 +49,8 @@ pub struct State {
     observed_spec: Option<Value>,
     upgrade: Option<UpgradeStatus>,
     bootstrap: Option<Box<BootstrapStatus>>,
+    /// `status.version`. Without this copy, every reconcile would write the status again if the CRD prunes the field.
+    version: Option<String>,
     /// The last valid value of [`UPGRADE_ANNOTATION`]. gardenlet sometimes replaces all annotations of an Etcd, and
     /// that must not resume a paused upgrade.
     upgrade_annotation: Option<String>,
@@ -210,6 +212,7 @@ impl State {
             status.observed_spec.clone_from(&self.observed_spec);
             status.upgrade.clone_from(&self.upgrade);
             status.bootstrap.clone_from(&self.bootstrap);
+            status.version.clone_from(&self.version);
         }
         for (name, value) in [
             (UPGRADE_ANNOTATION, &self.upgrade_annotation),
@@ -243,6 +246,7 @@ impl State {
             observed_spec: status.and_then(|it| it.observed_spec.clone()),
             upgrade: status.and_then(|it| it.upgrade.clone()),
             bootstrap: status.and_then(|it| it.bootstrap.clone()),
+            version: status.and_then(|it| it.version.clone()),
             verification_annotation: annotation(&etcd.metadata, VERIFICATION_SCHEDULE)
                 .or(self.verification_annotation.as_ref())
                 .cloned(),

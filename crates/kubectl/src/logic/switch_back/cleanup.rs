@@ -62,7 +62,7 @@ pub fn status_patch(etcd: &Etcd) -> Value {
     json!({
         // A merge patch replaces the whole list, which etcd-druid may have changed meanwhile.
         "metadata": { "resourceVersion": etcd.metadata.resource_version },
-        "status": { "conditions": conditions, "observedSpec": null, "upgrade": null },
+        "status": { "conditions": conditions, "observedSpec": null, "upgrade": null, "version": null },
     })
 }
 

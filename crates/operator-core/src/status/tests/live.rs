@@ -217,3 +217,30 @@ fn members_that_wait_for_authentication_do_not_make_the_etcd_ready() {
     let reported = status(&inputs, at(2)).status;
     assert_eq!(condition(&reported, Kind::Ready), ("True", "Quorate"));
 }
+
+#[test]
+fn old_version_is_reported_until_the_last_member_runs_the_new_one() {
+    let upgraded = |ordinal| {
+        Answer::Status(Status {
+            version: Version::new(3, 5, 27),
+            ..answer(ordinal)
+        })
+    };
+
+    let mut inputs = inputs();
+    for (answers, expected) in [
+        ([silent(), silent(), silent()], None),
+        ([serving(0), serving(1), silent()], Some("3.4.34")),
+        ([serving(0), serving(1), upgraded(2)], Some("3.4.34,3.5.27")),
+        ([silent(), upgraded(1), upgraded(2)], Some("3.4.34,3.5.27")),
+        ([upgraded(0), upgraded(1), upgraded(2)], Some("3.5.27")),
+    ] {
+        inputs.live = Some(live(answers));
+        inputs.previous = status(&inputs, at(0)).status;
+        assert_eq!(inputs.previous.version.as_deref(), expected);
+    }
+
+    inputs.replicas = 0;
+    let hibernated = status(&inputs, at(0)).status;
+    assert_eq!(hibernated.version.as_deref(), Some("3.5.27"));
+}

@@ -358,6 +358,7 @@ fn prune(etcd: &mut Value) {
         ("status", "bootstrap"),
         ("status", "upgrade"),
         ("status", "observedSpec"),
+        ("status", "version"),
     ] {
         if let Some(Value::Object(parent)) = etcd.get_mut(parent) {
             parent.remove(field);
