@@ -16,6 +16,8 @@ use super::stateful_set::pod_settings;
 use super::store::{self, Provider, Role, Store, host_volume, mount, secret_volume};
 
 pub const COMPACTION_CONTAINER: &str = "compact-backup";
+/// The component label of the Job and its pod.
+pub const COMPACTION_COMPONENT: &str = "etcd-snapshot-compaction-job";
 
 const WORKSPACE: &str = "etcd-workspace-dir";
 const BUCKETS: &str = "host-storage";
@@ -41,11 +43,7 @@ pub(crate) fn compaction_job_beside(
         return Ok(None);
     }
     let identity = &spec.identity;
-    let mut metadata = meta::of_etcd(
-        identity,
-        identity.compaction_job(),
-        "etcd-snapshot-compaction-job",
-    );
+    let mut metadata = meta::of_etcd(identity, identity.compaction_job(), COMPACTION_COMPONENT);
     let labels = metadata.labels.get_or_insert_default();
     for network in ["dns", "private-networks", "public-networks"] {
         let label = format!("networking.gardener.cloud/to-{network}");

@@ -3,6 +3,7 @@
 use druid_api::names;
 use druid_operator_core::compaction::{Backlog, JobState, Revision};
 use druid_operator_core::jobs::ObservedJob;
+use druid_operator_core::render::COMPACTION_COMPONENT;
 use druid_operator_core::render::Identity;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -28,7 +29,7 @@ impl Watches {
         queue: &workqueue::Sender,
     ) -> Self {
         let leases = component_watch("etcd-snapshot-lease");
-        let jobs = component_watch("etcd-snapshot-compaction-job");
+        let jobs = component_watch(COMPACTION_COMPONENT);
         Self {
             leases: listen(namespaces.watch(client, &leases), queue),
             jobs: listen(namespaces.watch(client, &jobs), queue),
