@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::agreement::{Agreement, Comparison};
@@ -62,7 +62,7 @@ pub struct Snapshot {
     pub restored: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SnapshotKind {
     Full,

@@ -2,14 +2,14 @@
 
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::read_so_far::ReadSoFar;
 use crate::listing::{Listing, Object};
 use crate::names::Kind;
 
 /// Consecutive restorable revisions. The JSON field names are API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Range {
     pub first: Revision,
     /// Inclusive.
