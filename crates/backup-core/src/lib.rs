@@ -11,6 +11,7 @@
 pub mod access;
 pub mod agreement;
 pub mod auth;
+pub mod catalog;
 pub mod changes;
 mod clock_skew;
 pub mod codec;

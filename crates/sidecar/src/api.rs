@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_backup::restore::replaced;
+use druid_backup_core::catalog::Detail;
 use druid_backup_core::snapshotter::Denial;
 use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_etcd::compare::hash_timeout;
@@ -166,7 +167,10 @@ impl Api {
                 Err(error) => internal_error(error),
             },
             "/backup/access" => self.access().await,
-            "/snapshot/latest" => self.latest(request).await,
+            "/snapshot/latest" => match parameter(query, Detail::PARAMETER) {
+                Some(detail) => self.catalog(detail).await,
+                None => self.latest(request).await,
+            },
             _ => serve::not_found(),
         }
     }
@@ -298,6 +302,30 @@ impl Api {
             }
         }
         to_response(snapshots.latest().await)
+    }
+
+    /// Lists the whole store locally, so that the listing is also available after quorum loss.
+    async fn catalog(&self, detail: &str) -> ServerResponse {
+        let Some(snapshots) = &self.snapshots else {
+            return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
+        };
+        let Some(detail) = Detail::parse(detail) else {
+            let why = "invalid parameter: use catalog=summary or catalog=all\n";
+            return serve::text(StatusCode::BAD_REQUEST, why);
+        };
+
+        // A member with unreadable data can still list the store.
+        let cluster = self.data().cluster_id().await.unwrap_or_default();
+        let catalog = match snapshots.catalog(cluster, detail).await {
+            Ok(catalog) => catalog,
+            Err(error) => return internal_error(error),
+        };
+
+        // An intermediate `Value` would need several times the memory for thousands of snapshots.
+        match serde_json::to_string(&catalog) {
+            Ok(body) => serve::reply(StatusCode::OK, JSON, body),
+            Err(error) => internal_error(error),
+        }
     }
 
     /// Reports the local member's status and view of the cluster, for clients that cannot reach etcd.

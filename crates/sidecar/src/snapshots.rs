@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use druid_backup::snapshots::{Leadership as SnapshotterLeadership, Leases, SnapshotterHandle};
+use druid_backup_core::catalog::{Catalog, Detail};
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::Layout;
 use druid_backup_core::names::Prefix;
@@ -12,6 +13,8 @@ use druid_backup_core::snapshotter::{Answer, Health, SnapshotterState};
 use druid_backup_core::timeline::{TimelineId, TimelineStatus};
 use druid_common::clock;
 use druid_etcd_format::Revision;
+use druid_etcd_format::data_dir::ClusterId;
+use druid_sidecar_core::recovery::lineage::own_timeline;
 use druid_sidecar_core::snapshot::{self, describe, place};
 use druid_store::digests::Digests;
 use druid_util::lines::{MAX_ERROR_CHARS, excerpt};
@@ -130,6 +133,28 @@ impl MemberSnapshots {
         let (full, deltas) = listing.tail();
         let deltas: Vec<Value> = deltas.iter().map(describe_object).collect();
         Ok(snapshot::latest(full.map(describe_object).as_ref(), deltas))
+    }
+
+    /// Describes the store for a member of `cluster`, from the same listing and timeline as a test restore.
+    pub(crate) async fn catalog(
+        &self,
+        cluster: Option<ClusterId>,
+        detail: Detail,
+    ) -> Result<Catalog, SnapshotFailure> {
+        let listing = tokio::time::timeout(self.deadlines.quick, self.verifier.location.listing())
+            .await
+            .map_err(|_| SnapshotFailure::ListingTimedOut)?
+            .map_err(SnapshotFailure::Store)?;
+        let current = own_timeline(
+            listing.timelines(),
+            self.verifier.writer.as_deref(),
+            cluster,
+        );
+
+        // Planning a restore for each range of a large store would delay the Lease renewals.
+        tokio::task::spawn_blocking(move || Catalog::new(&listing, current, detail))
+            .await
+            .map_err(SnapshotFailure::Panicked)
     }
 
     /// Takes a full snapshot, and returns the body for `/snapshot/full`.

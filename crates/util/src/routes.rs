@@ -92,7 +92,7 @@ pub const ROUTES: &[Route] = {
         route(Sidecar, "/member/capacity", Anyone, "Returns the volume's free space and the quota"),
         route(Sidecar, "/backup/healthz", Anyone, "Reports whether the backups are current"),
         route(Sidecar, "/backup/access", Anyone, "Reports whether the bucket is public, or its credentials see other buckets"),
-        route(Sidecar, "/snapshot/latest", Anyone, "Returns the names and sizes of the latest snapshots"),
+        route(Sidecar, "/snapshot/latest", Anyone, "Returns the names and sizes of the latest snapshots. With `catalog`, lists all snapshots and timelines"),
         route(Sidecar, "/snapshot/full", Authenticated, "Takes a full snapshot. With `final=true`, a waiting copy starts"),
         route(Sidecar, "/snapshot/delta", Authenticated, "Takes a delta snapshot"),
         route(Sidecar, "/snapshot/verify", Authenticated, "Downloads and verifies a snapshot"),
