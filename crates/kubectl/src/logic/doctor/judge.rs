@@ -603,15 +603,9 @@ impl Judge {
     }
 
     fn conclude(mut self, report: &mut Report) {
-        // These findings sort first: they can be fixed in place, and may be the cause of an outage.
-        let in_place = |it: &Finding| {
-            matches!(
-                it,
-                Finding::CertificateExpired { .. } | Finding::SecretMissing(_)
-            )
-        };
         self.found
-            .sort_by_key(|(finding, _)| (finding.severity(), !in_place(finding)));
+            .sort_by_key(|(finding, _)| (!is_repairable_cause(finding), finding.severity()));
+
         let of = Target {
             namespace: &report.namespace,
             name: &report.name,
@@ -636,6 +630,19 @@ impl Judge {
             (false, false) => OverallHealth::Unknown,
         };
     }
+}
+
+/// Returns whether a finding can cause an outage, and has a remedy that loses no data. Such a finding precedes
+/// `QuorumLost`, whose last remedy is a recovery.
+fn is_repairable_cause(finding: &Finding) -> bool {
+    if let Finding::MemberNotStarted(report) = finding {
+        // A sidecar's report has no code. Only the report on restored objects names this annotation, which is API.
+        return report.contains(names::SKIP_VOLUME_CHECK);
+    }
+    matches!(
+        finding,
+        Finding::CertificateExpired { .. } | Finding::SecretMissing(_)
+    )
 }
 
 /// Reports what the operator is waiting for, unless the upgrade status has the same message.
