@@ -1020,11 +1020,26 @@ async fn doctor_reports_forbidden_objects_as_unknown() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("config");
     std::fs::write(&file, config.to_string()).unwrap();
-    let mut druid = bare();
-    druid.args(["kubectl", "-n", "viewer", "doctor", "main", "--kubeconfig"]);
-    druid.arg(&file);
+    let as_viewer = |command: &str| {
+        let mut druid = bare();
+        druid.args(["kubectl", "-n", "viewer", command, "main", "--kubeconfig"]);
+        druid.arg(&file);
+        druid
+    };
 
-    let page = ends(druid, 1);
+    for (command, code) in [("status", 0), ("backups", 1)] {
+        let page = ends(as_viewer(command), code);
+        for expected in [
+            "Restorable  unknown",
+            "pods/proxy",
+            "revision 120",
+            "druid doctor",
+        ] {
+            assert!(page.contains(expected), "{page}");
+        }
+    }
+
+    let page = ends(as_viewer("doctor"), 1);
     assert!(page.contains("some checks could not run"), "{page}");
     let unknown = page.find("Could not be checked").unwrap();
     let secrets = page.find("secrets \"server\" is forbidden").unwrap();

@@ -22,6 +22,7 @@ use super::connect::Cluster;
 use super::error::KubectlError;
 use super::move_cluster::certificate_covers;
 use super::output::{colours, show};
+use super::sidecar::MemberAnswers;
 use crate::logic::doctor::{Certificate, DoctorInputs, OverallHealth, diagnose};
 use crate::logic::{EtcdObject, Name};
 
@@ -31,55 +32,13 @@ pub(super) const ACTION: u8 = 3;
 pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode, KubectlError> {
     let members = Members::new(&args.endpoints, &args.reach)?;
     let (cluster, name) = cluster.for_etcd(&args.etcd.name);
-    let etcd = cluster.etcd(&name).await?;
-    let (etcd, state_error) = match cluster.with_stored_state(etcd.clone()).await {
-        Ok(restored) => (restored, None),
-        Err(error) => (etcd, Some(error.to_string())),
-    };
+    let subject = cluster.doctor_subject(&name).await?;
 
-    let (
-        pods,
-        leases,
-        election_leases,
-        tasks,
-        events,
-        certificates,
-        asked,
-        access,
-        has_several_nodes,
-    ) = tokio::join!(
-        cluster.pods(&name),
-        cluster.leases(&name),
-        cluster.election_leases(args.operator_lease.as_ref()),
-        cluster.found_tasks(Some(&cluster.namespace)),
-        cluster.warnings(),
-        cluster.certificates(etcd.etcd.as_deref().ok()),
-        cluster.asked(members, args.reach.timeout, &etcd),
-        cluster.access(&etcd),
-        cluster.has_several_nodes(),
-    );
-    let (tasks, unreadable_tasks) = match tasks {
-        Ok(tasks) => (Lookup::Found(tasks.parsed), tasks.unreadable),
-        Err(error) => (Lookup::Unknown(error.to_string()), BTreeMap::new()),
-    };
+    let answers = cluster.asked(members, args.reach.timeout, &subject.etcd);
+    let inputs = cluster.doctor_inputs(&subject, answers, args.operator_lease.as_ref());
+    let observed = Box::pin(inputs).await;
 
     let now = clock::now();
-    let observed = DoctorInputs {
-        missing_name: cluster.missing_sidecar_name(&etcd).await,
-        etcd,
-        state_error,
-        unreadable_tasks,
-        pods,
-        leases,
-        election_leases,
-        certificates,
-        tasks,
-        events,
-        live: asked.live,
-        unasked: asked.unasked,
-        access,
-        has_several_nodes,
-    };
     let report = diagnose(&observed, now);
     show(&report, args.output, || report.text(now, colours()));
     Ok(match report.verdict {
@@ -89,7 +48,80 @@ pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode
     })
 }
 
+/// The Etcd to diagnose.
+pub(super) struct DoctorSubject {
+    pub(super) etcd: EtcdObject,
+    /// Why the fields that the CRD prunes are missing from `etcd`.
+    state_error: Option<String>,
+}
+
 impl Cluster {
+    pub(super) async fn doctor_subject(&self, name: &str) -> Result<DoctorSubject, KubectlError> {
+        let etcd = self.etcd(name).await?;
+        Ok(match self.with_stored_state(etcd.clone()).await {
+            Ok(etcd) => DoctorSubject {
+                etcd,
+                state_error: None,
+            },
+            Err(error) => DoctorSubject {
+                etcd,
+                state_error: Some(error.to_string()),
+            },
+        })
+    }
+
+    /// Reads the inputs of all checks, while it waits for the `answers` of the members.
+    pub(super) async fn doctor_inputs(
+        &self,
+        subject: &DoctorSubject,
+        answers: impl Future<Output = MemberAnswers>,
+        operator_lease: Option<&Name>,
+    ) -> DoctorInputs {
+        let etcd = &subject.etcd;
+        let (
+            pods,
+            leases,
+            election_leases,
+            tasks,
+            events,
+            certificates,
+            answers,
+            access,
+            has_several_nodes,
+        ) = tokio::join!(
+            self.pods(&etcd.name),
+            self.leases(&etcd.name),
+            self.election_leases(operator_lease),
+            self.found_tasks(Some(&self.namespace)),
+            self.warnings(),
+            self.certificates(etcd.readable()),
+            answers,
+            self.access(etcd),
+            self.has_several_nodes(),
+        );
+        let (tasks, unreadable_tasks) = match tasks {
+            Ok(tasks) => (Lookup::Found(tasks.parsed), tasks.unreadable),
+            Err(error) => (Lookup::Unknown(error.to_string()), BTreeMap::new()),
+        };
+
+        DoctorInputs {
+            missing_name: self.missing_sidecar_name(etcd).await,
+            etcd: etcd.clone(),
+            state_error: subject.state_error.clone(),
+            unreadable_tasks,
+            pods,
+            leases,
+            election_leases,
+            certificates,
+            tasks,
+            events,
+            live: answers.live,
+            unasked: answers.unasked,
+            access,
+            has_several_nodes,
+        }
+    }
+
     /// Returns the Secret of the sidecars' certificate and the name to add, if the operator accepts none of its names.
     pub(super) async fn missing_sidecar_name(&self, etcd: &EtcdObject) -> Lookup<(String, String)> {
         let Some(parsed) = etcd.readable() else {

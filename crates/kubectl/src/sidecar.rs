@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use druid_backup_core::access::Access;
+use druid_backup_core::catalog::{Catalog, Detail};
 use druid_common::body_budget;
 use druid_etcd::members::Members;
 use druid_operator_core::ops_task::{
@@ -28,8 +29,10 @@ use kube::client::Body;
 use thiserror::Error;
 
 use super::connect::Cluster;
+use super::error::KubectlError;
 use super::output::eprint_line;
 use crate::logic::EtcdObject;
+use crate::logic::backups::{NoCatalog, spec_for_listing};
 use crate::logic::restore_plan::{RestoreCheck, StoreReport};
 
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,6 +62,25 @@ enum QueryError {
     Status { status: u16, body: String },
     #[error("{}", excerpt(&.0.to_string(), MAX_ERROR_CHARS))]
     Json(#[from] serde_json::Error),
+    #[error("status {status}: {}", excerpt(message, MAX_ERROR_CHARS))]
+    ApiServer { status: u16, message: String },
+    #[error("the backup store did not respond within {} s", LIST_TIMEOUT.as_secs())]
+    SlowStore,
+    #[error(
+        "the sidecar cannot list all snapshots; update its image, or use `kubectl druid restore-plan`"
+    )]
+    CatalogUnsupported,
+}
+
+/// Why no sidecar reported on the backup store.
+#[derive(Debug, Error)]
+enum StoreQueryError {
+    #[error(transparent)]
+    Client(#[from] KubectlError),
+    #[error("the Etcd has no pods whose sidecars could be queried")]
+    NoPods,
+    #[error("{pod}: {source}")]
+    Sidecar { pod: String, source: QueryError },
 }
 
 #[derive(Debug, Default)]
@@ -82,15 +104,16 @@ impl Cluster {
                 unasked: BTreeMap::new(),
             };
         }
-        let etcd = etcd.etcd.as_ref().ok();
-        // An invalid spec is reported separately.
-        match etcd.and_then(|it| Spec::parse(it).ok()) {
-            Some(spec) => self.members(&spec).await,
-            None => MemberAnswers::default(),
-        }
+        self.members(etcd).await
     }
 
-    async fn members(&self, spec: &Spec) -> MemberAnswers {
+    /// Queries the members through their sidecars.
+    pub(super) async fn members(&self, etcd: &EtcdObject) -> MemberAnswers {
+        // An invalid spec is reported separately.
+        let Some(Ok(spec)) = &etcd.readable().map(Spec::parse) else {
+            return MemberAnswers::default();
+        };
+
         let client = self.direct().await.map_err(|error| error.to_string());
         let each = (0..spec.running()).map(async |at| {
             let request = async {
@@ -126,27 +149,82 @@ impl Cluster {
 
     /// Returns the store access check of the first sidecar that provides it, or `Missing` without a store or members.
     pub(super) async fn access(&self, etcd: &EtcdObject) -> Lookup<Access> {
-        let spec = etcd.etcd.as_ref().ok();
-        let spec = spec.and_then(|it| Spec::parse(it).ok());
-        let has_store = |spec: &Spec| spec.pods.as_ref().is_ok_and(|it| it.store.is_some());
+        let spec = etcd.readable().and_then(|etcd| Spec::parse(etcd).ok());
+        let has_store = |spec: &Spec| spec.pods.as_ref().is_ok_and(|pods| pods.store.is_some());
         let Some(spec) = spec.filter(|spec| has_store(spec) && spec.replicas > 0) else {
             return Lookup::Missing;
         };
-        let client = match self.direct().await {
-            Ok(client) => client,
-            Err(error) => return Lookup::Unknown(error.to_string()),
-        };
 
-        let mut last_error = "the Etcd has no pods whose sidecars could be queried".to_owned();
-        for ordinal in 0..spec.running() {
-            let pod = spec.pod(ordinal);
-            let response = self.ask(&client, &spec, &pod, "/backup/access", LIST_TIMEOUT);
-            match parse_access(response.await) {
-                Ok(access) => return Lookup::Found(access),
-                Err(why) => last_error = format!("{pod}: {why}"),
+        let parse = |body: &[u8]| Ok(serde_json::from_slice(body)?);
+        match self.query_store(&spec, "/backup/access", parse).await {
+            Ok(access) => Lookup::Found(access),
+            Err(error) => Lookup::Unknown(error.to_string()),
+        }
+    }
+
+    /// Lists the store through the first sidecar that supports it.
+    pub(super) async fn catalog(
+        &self,
+        etcd: &EtcdObject,
+        detail: Detail,
+    ) -> Result<Catalog, NoCatalog> {
+        let spec = spec_for_listing(etcd)?;
+        let route = format!("/snapshot/latest?{}={}", Detail::PARAMETER, detail.as_str());
+
+        self.query_store(&spec, &route, parse_catalog)
+            .await
+            .map_err(|error| NoCatalog::QueryFailed(error.to_string()))
+    }
+
+    /// Returns the first valid response to a request that any sidecar can answer from the store.
+    ///
+    /// All sidecars are probed at once, so that the timeouts of unreachable pods do not add up. The request itself goes to
+    /// one sidecar at a time, because each would list the store.
+    async fn query_store<T>(
+        &self,
+        spec: &Spec,
+        route: &str,
+        parse: impl Fn(&[u8]) -> Result<T, QueryError>,
+    ) -> Result<T, StoreQueryError> {
+        let client = self.direct().await?;
+        let pods: Vec<String> = (0..spec.running())
+            .map(|ordinal| spec.pod(ordinal))
+            .collect();
+        let probes = join_all(pods.iter().map(|pod| self.probe(&client, spec, pod))).await;
+
+        let mut last_error = StoreQueryError::NoPods;
+        let mut reachable = Vec::new();
+        for (pod, probe) in pods.into_iter().zip(probes) {
+            match probe {
+                Ok(()) => reachable.push(pod),
+                Err(source) => last_error = StoreQueryError::Sidecar { pod, source },
             }
         }
-        Lookup::Unknown(last_error)
+
+        for pod in reachable {
+            let response = self.ask(&client, spec, &pod, route, LIST_TIMEOUT).await;
+            match successful_body(response).and_then(|body| parse(&body)) {
+                Ok(value) => return Ok(value),
+                // The other sidecars would wait for the same store.
+                Err(QueryError::Timeout { .. }) => {
+                    let source = QueryError::SlowStore;
+                    return Err(StoreQueryError::Sidecar { pod, source });
+                }
+                Err(source) => last_error = StoreQueryError::Sidecar { pod, source },
+            }
+        }
+        Err(last_error)
+    }
+
+    /// Succeeds if the sidecar responds with any status. The route waits neither for etcd nor for the store.
+    async fn probe(&self, client: &Client, spec: &Spec, pod: &str) -> Result<(), QueryError> {
+        let (status, body) = self
+            .ask(client, spec, pod, "/backup/healthz", HEALTH_TIMEOUT)
+            .await?;
+        match api_server_error(&body) {
+            Some(message) => Err(QueryError::ApiServer { status, message }),
+            None => Ok(()),
+        }
     }
 
     /// Returns the store listing of the leader's sidecar, and the first successful test restore.
@@ -273,13 +351,22 @@ impl Cluster {
     }
 }
 
-fn parse_access(response: Response) -> Result<Access, QueryError> {
+fn successful_body(response: Response) -> Result<Vec<u8>, QueryError> {
     let (status, body) = response?;
     if status != 200 {
         let body = String::from_utf8_lossy(&body).into_owned();
         return Err(QueryError::Status { status, body });
     }
-    Ok(serde_json::from_slice(&body)?)
+    Ok(body)
+}
+
+fn parse_catalog(body: &[u8]) -> Result<Catalog, QueryError> {
+    // etcd-backup-restore and earlier versions of druid ignore the parameter, and return the latest chain.
+    let response: serde_json::Value = serde_json::from_slice(body)?;
+    if response.get("fullSnapshot").is_some() {
+        return Err(QueryError::CatalogUnsupported);
+    }
+    Ok(serde_json::from_value(response)?)
 }
 
 fn lease_uid<'a>(spec: &Spec, pod: &str, leases: &'a Lookup<Vec<Lease>>) -> Option<&'a str> {
@@ -295,9 +382,13 @@ fn lease_uid<'a>(spec: &Spec, pod: &str, leases: &'a Lookup<Vec<Lease>>) -> Opti
 
 /// Returns the API server's error if it could not connect to the pod.
 fn dial_error(body: &[u8]) -> Option<String> {
+    api_server_error(body).filter(|message| message.contains("dial tcp"))
+}
+
+/// Returns the message of the `Status` object with which the API server responds instead of the pod.
+fn api_server_error(body: &[u8]) -> Option<String> {
     let status: serde_json::Value = serde_json::from_slice(body).ok()?;
-    let message = status["message"].as_str()?;
-    message.contains("dial tcp").then(|| message.to_owned())
+    status["message"].as_str().map(str::to_owned)
 }
 
 /// Depending on the network plugin, a `NetworkPolicy` causes a timeout or a refused connection.
@@ -330,5 +421,20 @@ async fn send(
     match tokio::time::timeout(deadline, exchange).await {
         Ok(response) => response.map_err(SendError::Failed),
         Err(_) => Err(SendError::Timeout(deadline)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn latest_chain_of_a_released_sidecar_is_not_an_empty_catalog() {
+        let body = druid_sidecar_core::snapshot::latest(None, Vec::new()).to_string();
+        let result = parse_catalog(body.as_bytes());
+        assert!(
+            matches!(result, Err(QueryError::CatalogUnsupported)),
+            "{result:?}"
+        );
     }
 }

@@ -4,12 +4,14 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use assert_cmd::cargo::cargo_bin;
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use test_support::docs::{Block, blocks};
 use test_support::operator::api_server::ApiServer;
 use test_support::operator::etcd::{self, Address, Tls};
-use test_support::operator::namespace::{Namespace, condition};
+use test_support::operator::namespace::{Namespace, condition, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, OLD, Operator, eventually};
 
@@ -44,6 +46,10 @@ impl Shell {
 
     pub(crate) fn output(&self, commands: &str) -> String {
         self.execute(commands, 0)
+    }
+
+    fn json(&self, commands: &str) -> Value {
+        serde_json::from_str(&self.output(commands)).unwrap()
     }
 
     fn execute(&self, commands: &str, code: i32) -> String {
@@ -107,6 +113,90 @@ fn plugin_guide_loses_no_write() {
     shell.follow(blocks("reference/concurrency.md"));
     ns.await_ready("main");
     writer.finish();
+
+    assert_status_describes_the_members(&shell);
+    assert_listed_ranges_restore(&ns, &shell);
+}
+
+fn assert_status_describes_the_members(shell: &Shell) {
+    let row = shell.output("kubectl get etcd main --no-headers");
+    assert_eq!(row.split_whitespace().last(), Some(OLD));
+
+    let status = shell.json("kubectl druid status main -o json");
+    assert_eq!(status["versions"], json!([OLD]));
+    assert!(status["backups"]["restorable"]["known"].is_object());
+    for ordinal in 0..3 {
+        for field in ["node", "role", "size", "lag"] {
+            assert!(
+                !status["members"][ordinal][field]["known"].is_null(),
+                "{field}"
+            );
+        }
+    }
+}
+
+/// Restores to the times at both ends of each range that `backups` lists.
+fn assert_listed_ranges_restore(ns: &Namespace, shell: &Shell) {
+    let prefix = text(&ns.spec("main")["backup"]["store"]["prefix"]);
+    let store = ns.bucket("main").join(prefix);
+    let backups = shell.json("kubectl druid backups main -o json");
+    assert!(backups["restorable"]["known"].is_object());
+
+    for timeline in backups["catalog"]["known"]["timelines"].as_array().unwrap() {
+        for range in timeline["ranges"].as_array().unwrap() {
+            for time in [&range["from"], &range["until"]] {
+                let restore = format!("druid restore {} --to-time {time}", store.display());
+                shell.run(&format!("{restore} --data-dir restored; rm -r restored"), 0);
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow: the test of the plugin guide covers a healthy Etcd without TLS"]
+fn status_follows_an_etcd_with_tls_through_restore_quorum_loss_and_hibernation() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "guide-status");
+    let shell = Shell::new(&ns);
+    let await_status = |expected: &str| {
+        eventually(expected, || {
+            let page = shell.output("kubectl druid status main");
+            page.contains(expected).then_some(page)
+        })
+    };
+
+    let mut spec = ns.spec("main");
+    spec["tls"] = json!({ "managed": true });
+    ns.ready("main", &spec);
+    assert!(await_status("Restorable  from").contains("https://main-client."));
+    assert_status_describes_the_members(&shell);
+
+    shell.run("kubectl druid restore main --to-revision 1 --confirm", 0);
+    await_status("restore task");
+    await_status("Operation   none");
+    assert!(
+        shell
+            .output("kubectl druid backups main")
+            .contains("point-in-time restore")
+    );
+    assert_listed_ranges_restore(&ns, &shell);
+
+    let signal_majority = |signal| {
+        ns.signal_etcd("main-0", signal);
+        ns.signal_etcd("main-1", signal);
+    };
+    signal_majority(Signal::SIGSTOP);
+    let without_quorum = await_status("Quorum      lost");
+    signal_majority(Signal::SIGCONT);
+    assert!(without_quorum.contains("Restorable  from"));
+
+    ns.await_ready("main");
+    ns.patch("main", &json!({ "spec": { "replicas": 0 } }));
+    assert!(await_status("main is hibernated").contains(OLD));
+    shell.run("kubectl druid backups main", 1);
 }
 
 #[test]

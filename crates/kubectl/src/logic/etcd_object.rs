@@ -2,6 +2,8 @@
 
 use druid_api::upgrade_settings::upgrade_settings;
 use druid_api::{Etcd, EtcdStatus, names};
+use druid_operator_core::etcds::{EffectiveSpec, effective_spec};
+use druid_operator_core::render::SpecErrors;
 use jiff::Timestamp;
 use kube_core::{DeserializeGuard, Resource as _};
 use serde_json::Value;
@@ -21,6 +23,14 @@ pub struct EtcdObject {
 #[derive(Clone, Debug, Error)]
 #[error("{0}")]
 pub struct UnreadableEtcd(String);
+
+#[derive(Debug, Error)]
+pub enum UnusableSpec {
+    #[error("the Etcd cannot be read: {0}")]
+    Unreadable(UnreadableEtcd),
+    #[error("the spec is invalid: {0}")]
+    Invalid(SpecErrors),
+}
 
 impl EtcdObject {
     pub fn of(object: DeserializeGuard<Etcd>) -> Self {
@@ -42,6 +52,14 @@ impl EtcdObject {
 
     pub(crate) fn readable(&self) -> Option<&Etcd> {
         self.etcd.as_deref().ok()
+    }
+
+    /// Returns the spec that is in effect, which is an earlier one while the latest spec is invalid or awaits approval.
+    pub(crate) fn applied(&self) -> Result<EffectiveSpec, UnusableSpec> {
+        match &self.etcd {
+            Ok(etcd) => effective_spec(etcd, false).map_err(UnusableSpec::Invalid),
+            Err(error) => Err(UnusableSpec::Unreadable(error.clone())),
+        }
     }
 
     pub(crate) fn status(&self) -> Option<&EtcdStatus> {

@@ -1,6 +1,8 @@
 //! Tests the report of `kubectl druid doctor` for each cluster state. `UPDATE_EXPECT=1` rewrites the golden files.
 #![allow(clippy::unwrap_used, reason = "a test that cannot read fails")]
 
+mod overview;
+
 use std::collections::BTreeMap;
 
 use druid_backup_core::access::Access;
@@ -10,7 +12,9 @@ use druid_kubectl::logic::doctor::{
 use druid_kubectl::logic::{Colours, EtcdObject};
 use druid_operator_core::status::Lookup;
 use druid_sidecar_core::data_loss::LossReport;
+use druid_sidecar_core::initialize::Wait;
 use druid_sidecar_core::lease::annotate;
+use druid_sidecar_core::replaced_objects::Mismatch;
 use druid_upgrade::etcd::cluster::{
     Alarm, AlarmKind, Answer, Answered, ClusterState, Listed, Status,
 };
@@ -1364,4 +1368,22 @@ fn a_cluster_without_a_ready_pod_requires_action_before_the_operator_reports_it(
     seen.etcd = EtcdObject::from(object);
     seen.pods = found(json!([unscheduled(0), unscheduled(1), unscheduled(2)]));
     assert!(codes(&diagnose(&seen, now())).contains(&"NoPodReady"));
+}
+
+#[test]
+fn only_the_start_problem_of_restored_objects_precedes_the_quorum_loss() {
+    for (cause, first) in [
+        (
+            Wait::ObjectsDiffer(Mismatch::Members(3)),
+            "MemberNotStarted",
+        ),
+        (Wait::Shared, "QuorumLost"),
+    ] {
+        let mut inputs = quorumless();
+        let status = inputs.etcd.etcd.as_mut().unwrap().status.as_mut().unwrap();
+        status.conditions.as_mut().unwrap()[0].message =
+            format!("At least one member is not ready: main-0: {cause}");
+
+        assert_eq!(codes(&diagnose(&inputs, now()))[0], first);
+    }
 }

@@ -28,7 +28,7 @@ pub enum Role {
 }
 
 impl Role {
-    pub(super) fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Leader => "leader",
             Self::Voter => "voter",
