@@ -1,6 +1,7 @@
 //! The plugin's command line.
 
 mod create;
+mod overview;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use druid_util::duration::{DurationError, GoDuration};
 use jiff::Timestamp;
 
 pub(super) use self::create::CreateArgs;
+pub(super) use self::overview::{BackupsArgs, EtcdStatusArgs};
 use super::connect::Connection;
 use crate::logic::{Filter, Name, TargetArgs};
 
@@ -29,6 +31,7 @@ Install this binary in your PATH as kubectl-druid to run it as `kubectl druid ..
 Examples:
   kubectl druid create main --store s3://my-bucket/main --store-secret backup-s3
   kubectl druid list -A
+  kubectl druid status main -n shoot
   kubectl druid doctor main -n shoot
   kubectl druid restore-plan main -n shoot
   kubectl druid upgrade status -A -w
@@ -49,6 +52,8 @@ pub struct Args {
 pub(super) enum Command {
     Create(Box<CreateArgs>),
     List(ListArgs),
+    Status(EtcdStatusArgs),
+    Backups(BackupsArgs),
     /// Monitor, plan, pause and resume etcd upgrades.
     Upgrade {
         #[command(subcommand)]

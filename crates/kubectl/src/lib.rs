@@ -7,6 +7,7 @@
 
 mod api;
 mod args;
+mod backups;
 mod change;
 mod complete;
 mod connect;
@@ -30,6 +31,7 @@ mod rotate_ca;
 mod several;
 mod sidecar;
 mod snapshot;
+mod status;
 mod stored_state;
 mod switch_back;
 mod takeover;
@@ -144,6 +146,8 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
     match &args.command {
         Command::Create(args) => return Box::pin(create::run(&cluster, args)).await,
         Command::List(list) => return list::run(&cluster, list).await,
+        Command::Status(args) => Box::pin(status::run(&cluster, args)).await?,
+        Command::Backups(args) => return Box::pin(backups::run(&cluster, args)).await,
         Command::Preflight { etcd, output } => {
             return preflight::run(&cluster, etcd, *output).await;
         }

@@ -3,6 +3,7 @@
 //! Control characters are removed from the output, so that no object can manipulate the user's terminal.
 
 pub(crate) mod age;
+pub mod backups;
 mod ca_rotation;
 mod change;
 pub(crate) mod colour;
@@ -10,6 +11,7 @@ pub mod create;
 pub mod doctor;
 mod documents;
 pub(crate) mod etcd_object;
+mod fields;
 pub(crate) mod image;
 mod list;
 mod maintenance;
@@ -23,6 +25,7 @@ mod resources;
 pub mod restore_plan;
 pub mod rollout;
 mod snapshot;
+pub mod status;
 mod stored_state;
 pub mod switch_back;
 pub(crate) mod table;
