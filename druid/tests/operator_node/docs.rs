@@ -146,7 +146,13 @@ fn assert_listed_ranges_restore(ns: &Namespace, shell: &Shell) {
         for range in timeline["ranges"].as_array().unwrap() {
             for time in [&range["from"], &range["until"]] {
                 let restore = format!("druid restore {} --to-time {time}", store.display());
-                shell.run(&format!("{restore} --data-dir restored; rm -r restored"), 0);
+                let report = shell.output(&format!(
+                    "{restore} --data-dir restored 2>&1; rm -r restored"
+                ));
+                let mut words = report
+                    .split_whitespace()
+                    .skip_while(|word| *word != "Timeline:");
+                assert_eq!(words.nth(1), timeline["id"].as_str(), "{report}");
             }
         }
     }

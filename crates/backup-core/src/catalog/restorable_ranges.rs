@@ -47,11 +47,23 @@ fn with_restorable_times(listing: &Listing, range: Range) -> Option<Range> {
         .max()?;
 
     // The time in a name is rounded down, so it can precede the last write in the base.
-    let from = base_date.checked_add(NAME_PRECISION).unwrap_or(base_date);
-    let until = until.max(base_date);
+    let after_base = base_date.checked_add(NAME_PRECISION).unwrap_or(base_date);
+    let from = not_before_timeline(listing, after_base.min(until).max(base_date));
     Some(Range {
-        from: from.min(until),
-        until,
+        from,
+        until: until.max(from),
         ..range
     })
+}
+
+/// A timeline can start a fraction of a second after the time in the name of its first snapshot. A restore to that time
+/// would read the previous timeline, and so bring back the writes that the last restore has undone.
+fn not_before_timeline(listing: &Listing, time: Timestamp) -> Timestamp {
+    let timeline = listing.timeline();
+    if listing.timelines().at_time(timeline.id, time) == timeline.id {
+        return time;
+    }
+
+    let started = listing.timelines().started(timeline).unwrap_or(time);
+    Timestamp::from_millisecond(started.as_millisecond() + 1).unwrap_or(started)
 }

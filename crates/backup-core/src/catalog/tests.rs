@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::names::Prefix;
+use crate::timeline::Timeline;
 
 const FULL: &str = "p/v2/Full-00000000-00000100-1000.gz";
 const FIRST_DELTA: &str = "p/v2/Incr-00000101-00000110-2000.gz";
@@ -80,4 +81,24 @@ fn range_of_a_writer_with_a_fast_clock_has_the_upload_times() {
         .unwrap();
     assert!(times[0] < range.from && range.from < times[1], "{range:?}");
     assert_eq!(range.until, times[3]);
+}
+
+#[test]
+fn times_of_a_new_timeline_do_not_select_its_parent() {
+    let prefix = Prefix::parse("p").unwrap();
+    let mut restored = Timeline::from_record_key(&prefix, "p/timelines/2.from-900.json").unwrap();
+    let record = serde_json::json!({
+        "reason": "PointInTime", "parent": "1", "forkRevision": 100, "created": "1970-01-01T01:00:00.5Z",
+    });
+    restored.record = Some(serde_json::from_value(record).unwrap());
+    let id = restored.id;
+    let listing = listing(&[FULL, FIRST_DELTA, "p/v2/Full-00000000-00000900-3600.gz"])
+        .with_timelines([restored]);
+
+    let range = Catalog::new(&listing, Ok(id), Detail::Summary)
+        .latest_range()
+        .unwrap();
+    for time in [range.from, range.until] {
+        assert_eq!(listing.timelines().at_time(id, time), id);
+    }
 }
