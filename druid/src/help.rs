@@ -42,6 +42,7 @@ const READ_ONLY: &[&str] = &[
 
 pub(crate) fn arrange(druid: Command) -> Command {
     with_groups(druid, GROUPS).mut_subcommands(|subcommand| match subcommand.get_name() {
+        "kubectl" => druid_kubectl::arrange_help(subcommand),
         name if READ_ONLY.contains(&name) => hide_upload_flags(subcommand),
         _ => subcommand,
     })

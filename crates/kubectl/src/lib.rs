@@ -14,6 +14,7 @@ mod connect;
 mod create;
 mod doctor;
 mod error;
+mod help;
 mod list;
 pub mod logic;
 mod maintenance;
@@ -49,7 +50,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{CommandFactory as _, Parser};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
 use crate::logic::{ChangeRequest, Scope, Targets};
 pub use args::{Args, VersionArgs};
@@ -57,6 +58,7 @@ use args::{Command, ProtectionCommand, ReconciliationCommand, UpgradeCommand};
 use complete::Choices;
 use connect::Connection;
 use error::KubectlError;
+pub use help::arrange_help;
 pub use version::print_version;
 
 /// The binary name that kubectl runs for `kubectl druid`.
@@ -126,7 +128,8 @@ async fn matching_etcds(
 }
 
 pub fn parse(line: Vec<OsString>) -> Result<Args, clap::Error> {
-    Ok(Plugin::try_parse_from(line)?.args)
+    let matches = arrange_help(Plugin::command()).try_get_matches_from(line)?;
+    Ok(Plugin::from_arg_matches(&matches)?.args)
 }
 
 pub async fn run(args: Args) -> ExitCode {
