@@ -337,6 +337,10 @@ fn guide_queries_stores_and_files() {
         keys["keys"].as_array().unwrap()[..3],
         ["/config/app", SHOP, "k0"]
     );
+    assert_explains_unusual_queries(&cluster, &flags);
+}
+
+fn assert_explains_unusual_queries(cluster: &Cluster, flags: &str) {
     for (line, code, expected) in [
         (
             "history store --prefix=/no --to-time=now",
