@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use test_support::docs::run_in;
+use test_support::docs::{example, run_in};
 use test_support::etcd::Release;
 use test_support::etcd_gateway as gateway;
 use test_support::snapshotter::Live;
@@ -66,6 +66,16 @@ impl Fixture {
 
     fn back_up(&self) {
         self.shell("druid snapshot store --encryption-key key.txt --endpoints $ETCD --once delta");
+    }
+
+    /// Runs a command of the runbook. A query reads the store directly, because this cluster cannot run its pod.
+    fn runbook(&self, command: &str) -> String {
+        let command = command
+            .replace("kubectl druid recreate", RECREATE)
+            .replace("kubectl druid", "druid")
+            .replace("control-plane/main", "store --encryption-key key.txt")
+            .replace("workload.kubeconfig", "$KUBECONFIG");
+        self.shell(&command)
     }
 
     fn get(&self, object: &str) -> Value {
@@ -280,22 +290,37 @@ fn change_and_overwrite_object(fixture: &Fixture) {
     fixture.shell(r#"kubectl patch -n shop cm settings -p '{"data":{"color":"red","added":""}}'"#);
     fixture.back_up();
 
-    let patch = fixture.shell(&format!("druid diff store {KEYS} --from-revision {revision} --prefix /registry/configmaps/shop/ --patch"));
+    let history = fixture.runbook(&example(
+        "runbooks/deleted-objects.md",
+        "druid history",
+        &[],
+    ));
+    assert!(history.contains("configmaps/shop/settings"), "{history}");
+
+    let revision = [("4710", &*revision.to_string())];
+    let patch = fixture.runbook(&example(
+        "runbooks/deleted-objects.md",
+        "druid diff",
+        &revision,
+    ));
     assert!(
         patch.contains("\n+  color: red\n") && !patch.contains("fieldsV1"),
         "{patch}"
     );
 
-    let recreate = format!(
-        "druid objects store {KEYS} cm settings -n shop --to-revision {revision} --export | {RECREATE} -f -"
-    );
+    fixture.runbook(&example(
+        "runbooks/deleted-objects.md",
+        "cm settings",
+        &revision,
+    ));
+    let recreate = format!("{RECREATE} -f settings.yaml");
     assert_eq!(
         fixture.json(&recreate)[0]["problems"][0]["code"],
         "ObjectDiffers"
     );
     assert_eq!(fixture.get("cm settings")["data"]["color"], "red");
 
-    fixture.shell(&format!("{recreate} --overwrite configmap/settings"));
+    fixture.runbook(&example("runbooks/deleted-objects.md", "--overwrite", &[]));
     let mut after = fixture.get("cm settings");
     after["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].clone();
     assert_eq!(after, before);
