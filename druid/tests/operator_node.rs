@@ -17,6 +17,7 @@ mod life;
 mod maintenance;
 mod moving;
 mod obstacles;
+mod queries;
 mod recovery;
 mod recreated;
 mod replacement;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::docs::Shell;
+use super::queries::assert_backups_can_be_queried;
 use super::recovery::{TIMEOUT, await_loss, await_recovered, destroy, leader, others, recover};
 use super::tasks::{await_success, create};
 use crate::encryption::{has_age, reveals};
@@ -76,7 +77,7 @@ fn assert_clone_has_the_marker(ns: &Namespace, shell: &Shell) {
 }
 
 #[test]
-fn encrypted_backup_is_restored_into_a_clone() {
+fn encrypted_backup_is_queried_and_restored_into_a_clone() {
     let Some(operator) = Operator::shared().filter(|_| has_age()) else {
         return;
     };
@@ -89,6 +90,7 @@ fn encrypted_backup_is_restored_into_a_clone() {
     ns.ready("main", &spec);
     write_marker(&ns);
     shell.run("kubectl druid snapshot main --full --wait", 0);
+    assert_backups_can_be_queried(&ns, &shell);
     assert_clone_has_the_marker(&ns, &shell);
     for bucket in ["main", "clone"].map(|it| ns.bucket(it)) {
         assert!(!files(&bucket).is_empty());
