@@ -602,6 +602,7 @@ fn alarm_and_database_findings_have_commands() {
         commands(&report)[0],
         "kubectl druid compact main -n shoot --defrag --wait"
     );
+    assert_eq!(commands(&report)[2], "kubectl druid usage shoot/main");
     let report = with(nothing, &[AlarmKind::Unknown, AlarmKind::Corrupt]);
     assert_eq!(codes(&report), ["AlarmCorrupt", "AlarmUnknown"]);
 

@@ -314,6 +314,14 @@ impl Target<'_> {
         )
     }
 
+    fn usage(self) -> Act {
+        let Self { namespace, name } = self;
+        run(
+            "if the Etcd has backups, show which keys fill the database",
+            format!("kubectl druid usage {namespace}/{name}"),
+        )
+    }
+
     fn defragment(self, say: &str) -> Act {
         run(say, self.druid("defrag", "--wait"))
     }
@@ -352,12 +360,13 @@ impl Finding {
             Self::MemberNotStarted(_) => vec![run("apply the reported remedy; if the pod runs, its sidecar logs have details", of.sidecar_logs())],
             Self::Corrupt => of.diverged(&["POD".to_owned()]),
             Self::DataDiverged { pods, .. } => of.diverged(pods),
-            Self::DatabaseFull(_) => vec![of.quota(), of.compact("or delete keys, then compact and defragment")],
+            Self::DatabaseFull(_) => vec![of.quota(), of.compact("or delete keys, then compact and defragment"), of.usage()],
             Self::UnknownAlarm => vec![only(alarm(AlarmKind::Unknown))],
             Self::ClusterIdMismatch(_) => of.split_cluster(),
             Self::NoSpace => vec![
                 of.compact("compact, then defragment one member at a time; the alarm is cleared if enough space is freed"),
                 of.quota(),
+                of.usage(),
             ],
             Self::CertificateExpired { secret, key, .. }
             | Self::CertificateExpires { secret, key, .. }
@@ -395,6 +404,7 @@ impl Finding {
             Self::NearQuota { fragmented: false, .. } => vec![
                 of.compact("compact the history that is backed up, then defragment"),
                 of.quota(),
+                of.usage(),
             ],
             Self::RecoveryOrder { member, order, by } => of.order(member, *order, by),
             Self::RecoveryOrderUnreadable { member, .. } => {
