@@ -334,7 +334,13 @@ fn violations(pod: &Value) -> Vec<String> {
         whole["seccompProfile"]["type"] == "RuntimeDefault",
     );
     for volume in pod["volumes"].as_array().unwrap() {
-        let kinds = ["configMap", "emptyDir", "persistentVolumeClaim", "secret"];
+        let kinds = [
+            "configMap",
+            "emptyDir",
+            "persistentVolumeClaim",
+            "projected",
+            "secret",
+        ];
         let known = kinds.iter().any(|it| volume.get(it).is_some());
         expect("volumes", known);
     }
