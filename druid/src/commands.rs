@@ -189,11 +189,13 @@ fn parse(line: Vec<OsString>) -> Result<Command, clap::Error> {
                 LongCommand::StartEtcd(args) => Command::StartEtcd(args),
             })
         }
-        Some(_) | None => {
-            let matches = help::arrange(Cli::command()).try_get_matches_from(line)?;
-            Ok(Cli::from_arg_matches(&matches)?.command)
-        }
+        Some(_) | None => parse_any(line),
     }
+}
+
+fn parse_any(line: Vec<OsString>) -> Result<Command, clap::Error> {
+    let matches = help::arrange(Cli::command()).try_get_matches_from(line)?;
+    Ok(Cli::from_arg_matches(&matches)?.command)
 }
 
 /// Adapts the command lines of etcdbrctl and etcd-wrapper for the commands that replace them. Also returns the ignored

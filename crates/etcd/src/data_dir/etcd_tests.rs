@@ -269,7 +269,7 @@ async fn requests_that_change_no_key_do_not_raise_the_revision() {
     let wal = dir.inspect(&[Probe::Log]).unwrap().log.unwrap();
     assert_eq!(wal.pending.revisions, 20);
 
-    let last = druid_etcd_format::Revision::new(last).unwrap();
+    let last = Revision::new(last).unwrap();
     assert_eq!(newest(&dir), OnDemand::Found(last.get()));
     assert_eq!(dir.rebuilt().unwrap(), OnDemand::Found(last));
     assert_eq!(dir.reaches(last.next()).unwrap(), Some(false));
