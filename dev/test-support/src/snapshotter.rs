@@ -55,7 +55,8 @@ impl Live {
 
     /// Takes one snapshot with `--once`, and asserts that it succeeds.
     pub fn once(&self, kind: &str) {
-        succeed(&mut self.snapshot(&["--once", kind]));
+        // With the default schedule, a delta after the full hour would become a full snapshot.
+        succeed(&mut self.snapshot(&["--once", kind, "--schedule=0 0 1 1 *"]));
     }
 
     /// Starts the snapshotter, and waits until it handles termination signals.
