@@ -9,9 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use druid_common::units::counted;
-use druid_objects::is_secret;
+use druid_objects::{ExportNotes, is_secret};
 use druid_util::lines::{Line, Lines};
 use futures_util::{StreamExt as _, stream};
+use k8s_openapi::api::core::v1::Namespace;
+use kube::Api;
 use thiserror::Error;
 
 use self::objects_api::{Failure, ObjectsApi};
@@ -80,6 +82,7 @@ async fn recreate(
         source,
     })?;
     let manifests = input::parse(&text, connection.namespace.as_deref(), &args.overwrite)?;
+    check_notes(&ExportNotes::parse(&text), cluster, args).await?;
 
     let objects = counted(manifests.len() as u64, "object");
     eprint_line(format_args!("recreating {objects} in {}", cluster.server));
@@ -94,6 +97,38 @@ async fn recreate(
         reports.push(report);
     })
     .await?;
+    Ok(())
+}
+
+async fn check_notes(
+    notes: &ExportNotes,
+    cluster: &Cluster,
+    args: &RecreateArgs,
+) -> Result<(), InputError> {
+    // An operator that finds its resource without the Secret generates another password.
+    if notes.is_incomplete && !args.allow_incomplete {
+        return Err(InputError::Incomplete);
+    }
+    if notes.cluster_uids.is_empty() || args.allow_other_cluster {
+        return Ok(());
+    }
+
+    // After `kubectl druid objects`, the current context is that of the cluster that hosts the Etcd.
+    let namespaces = Api::<Namespace>::all(cluster.client.clone());
+    match cluster
+        .request("identify the cluster", namespaces.get("kube-system"))
+        .await
+    {
+        Ok(namespace) => {
+            if notes.is_from_other_cluster(&namespace.metadata.uid.unwrap_or_default()) {
+                return Err(InputError::OtherCluster {
+                    server: cluster.server.clone(),
+                });
+            }
+        }
+        // The administrator of one namespace may not be allowed to read another.
+        Err(error) => eprint_line(format_args!("warning: {error}")),
+    }
     Ok(())
 }
 

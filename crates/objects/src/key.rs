@@ -64,6 +64,11 @@ impl<'a> ObjectKey<'a> {
         self.is_crd() || self.resource == "namespaces"
     }
 
+    /// The Namespace `kube-system` cannot be deleted, so its UID is the customary identity of a cluster.
+    pub fn identifies_cluster(&self) -> bool {
+        self.resource == "namespaces" && self.name == "kube-system"
+    }
+
     /// No name contains a slash, so the parts of such a key are not what they appear to be.
     pub(crate) fn has_extra_segments(&self) -> bool {
         self.name.contains('/')
@@ -101,7 +106,7 @@ impl Prefixes {
     }
 
     /// Returns the keys that the Namespace and the CRD of an object would have.
-    pub(crate) fn parent_keys(&self, object: &ObjectKey<'_>) -> Vec<String> {
+    pub fn parent_keys(&self, object: &ObjectKey<'_>) -> Vec<String> {
         let mut keys = Vec::new();
         for prefix in &self.0 {
             let prefix = prefix.trim_end_matches('/');

@@ -16,6 +16,7 @@ mod patch;
 mod problem;
 mod protobuf;
 mod query;
+mod relatives;
 mod schema;
 mod secret;
 mod shortfall;
@@ -29,8 +30,8 @@ pub use decode::{Decoded, decode, metadata, remove_managed_fields};
 pub use deletion::{DeletionMark, PendingDeletions, deletion_mark};
 pub use encryption::{EncryptionConfigError, EncryptionKeys};
 pub use export::{
-    EXPORT_END, EXPORT_START, Export, ExportWarning, Exported, Ownership, ServedVersions,
-    is_plain_default_account, is_truncated,
+    EXPORT_END, EXPORT_START, Export, ExportNotes, ExportWarning, Exported, Ownership,
+    ServedVersions, is_plain_default_account, is_truncated,
 };
 pub use key::{ObjectKey, Prefixes};
 pub use labels::{LabelSelector, SelectorError};
@@ -38,6 +39,7 @@ pub use metadata::{Metadata, Owner};
 pub use patch::{Patch, patch};
 pub use problem::ObjectProblem;
 pub use query::{Query, QueryError};
+pub use relatives::{Relative, first_helm_record};
 pub use secret::{Secrets, is_secret};
 pub use shortfall::Shortfall;
 pub use stray::Stray;

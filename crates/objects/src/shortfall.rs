@@ -1,4 +1,4 @@
-//! The reasons why a selection lacks objects that the user expects in it.
+//! The reasons why a selection differs from what the user expects in it.
 
 use std::ops::RangeInclusive;
 
@@ -37,6 +37,15 @@ pub enum Shortfall {
     /// The deletion of an object began before the oldest restorable revision.
     #[error("the backup has no version from before the deletion began")]
     NoActiveVersion,
+    /// Only a warning: an exported object was already gone when the deletion of its Namespace or CRD began.
+    #[error("exported, but its deletion precedes that of its Namespace or CRD")]
+    DeletedBeforeParent,
+    /// Only a warning: the Namespace or CRD of an exported object exists again, so `--deleted-since` does not select it.
+    #[error("exported, but without the Namespace or CRD and any other object that exists again")]
+    ParentExistsAgain,
+    /// Only a warning: the export omits the record of a Helm release that has been installed again since.
+    #[error("omitted, because the Helm release was installed again after this record was deleted")]
+    ReleaseReinstalled,
 }
 
 impl Shortfall {
@@ -70,6 +79,9 @@ impl Diagnostic for Shortfall {
             Self::DeletionBeganEarlier { .. } => "DeletionBeganEarlier",
             Self::DeletionInProgress { .. } => "DeletionInProgress",
             Self::NoActiveVersion => "NoActiveVersion",
+            Self::DeletedBeforeParent => "DeletedBeforeParent",
+            Self::ParentExistsAgain => "ParentExistsAgain",
+            Self::ReleaseReinstalled => "ReleaseReinstalled",
         }
     }
 
@@ -90,6 +102,9 @@ impl Diagnostic for Shortfall {
             }
             Self::DeletionInProgress { last_active: None } => "retry when a delta snapshot has the end of the deletion".to_owned(),
             Self::NoActiveVersion => "review the objects, or query an older backup".to_owned(),
+            Self::DeletedBeforeParent => "remove it from the export if it was deleted on purpose".to_owned(),
+            Self::ParentExistsAgain => "to get their previous labels and content, export with --to-time instead of --deleted-since".to_owned(),
+            Self::ReleaseReinstalled => "to get the earlier installation, export with --to-time instead of --deleted-since".to_owned(),
         }
     }
 }

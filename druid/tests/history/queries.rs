@@ -370,3 +370,48 @@ fn assert_explains_unusual_queries(cluster: &Cluster, flags: &str) {
         cluster.assert_reports(line, code, expected);
     }
 }
+
+#[test]
+fn export_does_not_silently_merge_separate_deletions() {
+    let cluster = Cluster::start();
+    let record =
+        |revision: u8| format!("/registry/secrets/shop/sh.helm.release.v1.web.v{revision}");
+    let install_and_delete = |revisions: &[u8], with_namespace: bool| {
+        for revision in revisions {
+            cluster.put(&record(*revision), "Secret", json!({}));
+        }
+        if with_namespace {
+            cluster.mark(SHOP, "Namespace");
+        }
+        for revision in revisions {
+            cluster.delete(&record(*revision));
+        }
+    };
+    install_and_delete(&[1, 2, 3], false);
+    cluster.delete(SETTINGS);
+    cluster.compact();
+    install_and_delete(&[1, 2], true);
+    cluster.delete(SHOP);
+    cluster.0.once("delta");
+
+    let export = format!("objects store -n shop {EVER} --export --show-secrets");
+    let output = cluster.run(&export, 0);
+    let exported =
+        ["web.v1", "web.v2", "web.v3", "settings"].map(|name| stdout(&output).contains(name));
+    assert_eq!(exported, [true, true, false, true]);
+
+    let warnings = stderr(&output);
+    assert!(
+        warnings.contains("web.v3: warning: ReleaseReinstalled"),
+        "{warnings}"
+    );
+    assert!(
+        warnings.contains("settings: warning: DeletedBeforeParent"),
+        "{warnings}"
+    );
+    assert_eq!(warnings.matches("DeletedBeforeParent").count(), 1);
+
+    cluster.put(SHOP, "Namespace", json!({}));
+    cluster.0.once("delta");
+    cluster.assert_reports(&export, 0, "ParentExistsAgain");
+}

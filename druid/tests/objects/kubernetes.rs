@@ -324,6 +324,27 @@ fn change_and_overwrite_object(fixture: &Fixture) {
     let mut after = fixture.get("cm settings");
     after["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].clone();
     assert_eq!(after, before);
+
+    assert_doubtful_exports_are_refused(fixture);
+}
+
+fn assert_doubtful_exports_are_refused(fixture: &Fixture) {
+    fixture.shell(&format!(
+        "sed 's/source cluster: /&other-/' settings.yaml > other-cluster.yaml
+         druid objects store {KEYS} cm,secrets -n shop --export > incomplete.yaml || test $? = 2"
+    ));
+
+    for doubt in ["other-cluster", "incomplete"] {
+        let recreate = format!("{RECREATE} -f {doubt}.yaml");
+        let refusal = fixture.shell(&format!("{recreate} 2>&1 || test $? = 1"));
+        assert!(
+            refusal.contains("nothing was created")
+                && refusal.contains(&format!("--allow-{doubt}")),
+            "{refusal}"
+        );
+
+        fixture.shell(&format!("{recreate} --allow-{doubt}"));
+    }
 }
 
 fn assert_kubectl_stores_no_exported_ownership(fixture: &Fixture) {

@@ -132,6 +132,19 @@ impl Problems {
         self.add_to_group(key, format!("warning: {}", describe(problem)));
     }
 
+    /// Names the key at once. The result still counts as complete.
+    pub(super) fn warn(&self, key: &[u8], problem: &impl Diagnostic) {
+        let key = Escaped(key.to_vec());
+        output::warn(
+            self.command,
+            &format!("{key}: warning: {}", describe(problem)),
+        );
+    }
+
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.incomplete_keys > 0 || self.lacks_unknown_keys
+    }
+
     /// Reports a problem that may affect any key.
     pub(super) fn report_general(&mut self, problem: &impl Diagnostic) {
         self.lacks_unknown_keys = true;

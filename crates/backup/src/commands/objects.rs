@@ -2,6 +2,7 @@
 
 mod deleted;
 mod print;
+mod relatives;
 mod render;
 mod strays;
 
@@ -125,6 +126,8 @@ struct Candidates {
     keyspace: Keyspace,
     /// The revision of `--deleted-since`.
     deleted_after: Option<Revision>,
+    /// See [`ObjectKey::identifies_cluster`].
+    cluster_uid: Option<String>,
 }
 
 impl Candidates {
@@ -149,9 +152,10 @@ impl Request {
         let candidates = self.read(reader, &mut problems)?;
         self.resolve_types(reader, &candidates.keyspace)?;
 
-        let counts = render::print(&self, &candidates, &mut problems)?;
+        // An export states whether it is complete, so it is printed last.
         strays::report(&self, &candidates, &mut problems)?;
         deleted::report(&self, &candidates, &mut problems)?;
+        let counts = render::print(&self, &candidates, &mut problems)?;
 
         let missing_names = self.missing_names(&candidates);
         self.explain_missing(&missing_names, reader, &candidates)?;
@@ -183,9 +187,15 @@ impl Request {
             |object: &ObjectKey<'_>| export.as_ref().is_some_and(|export| export.ignores(object));
 
         let has_objects = Cell::new(false);
+        let cluster_uid = Cell::new(None);
         let is_wanted = |record: &KeyValue<'_>| {
             if let Some(object) = prefixes.parse(record.key) {
                 has_objects.set(true);
+                if object.identifies_cluster()
+                    && let Ok(found) = metadata(record.key, record.value, &self.decoding.keys)
+                {
+                    cluster_uid.set(found.uid);
+                }
                 if query.needs(&object) {
                     return !is_ignored(&object);
                 }
@@ -204,6 +214,7 @@ impl Request {
             Candidates {
                 keyspace: reader.read(target, &|record| Keep::value_if(is_wanted(record)))?,
                 deleted_after: None,
+                cluster_uid: None,
             }
         };
 
@@ -213,7 +224,10 @@ impl Request {
                 OtherPrefixes::find(self, reader)?,
             ));
         }
-        Ok(candidates)
+        Ok(Candidates {
+            cluster_uid: cluster_uid.take(),
+            ..candidates
+        })
     }
 
     fn resolve_types(&mut self, reader: &KeyReader, keyspace: &Keyspace) -> Result<(), Error> {

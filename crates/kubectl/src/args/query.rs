@@ -146,7 +146,14 @@ impl Definition {
         }
         if !self.requires_any.is_empty() {
             let group = ArgGroup::new("required").args(self.requires_any);
-            command = command.group(group.multiple(true).required(true));
+            // clap's own usage line would list the group before the Etcd.
+            let usage = format!(
+                "kubectl druid {} [OPTIONS] <ETCD> <ARGUMENTS>...",
+                self.name
+            );
+            command = command
+                .group(group.multiple(true).required(true))
+                .override_usage(usage);
         }
         command
     }

@@ -25,6 +25,12 @@ pub(crate) struct RecreateArgs {
     /// Replace this object if it exists. Can be repeated.
     #[arg(long, value_name = "KIND/NAME")]
     pub(crate) overwrite: Vec<String>,
+    /// Accept an export that reported an incomplete result, such as one without Secrets.
+    #[arg(long)]
+    pub(crate) allow_incomplete: bool,
+    /// Accept an export from the backup of another cluster.
+    #[arg(long)]
+    pub(crate) allow_other_cluster: bool,
     /// How long to wait in total for terminating objects and new CRDs.
     #[arg(long, default_value = "5m", value_name = "DURATION")]
     pub(crate) timeout: GoDuration,

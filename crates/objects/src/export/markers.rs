@@ -1,8 +1,53 @@
 //! The comments that enclose an export in YAML. Unlike JSON, YAML that is cut off is usually still valid.
 
+use std::collections::BTreeSet;
+use std::fmt;
+
+use druid_util::lines::Line;
+
 pub const EXPORT_START: &str =
     "# Start of a druid export. Create the objects with: kubectl druid recreate -f FILE";
 pub const EXPORT_END: &str = "# End of the druid export.";
+
+const INCOMPLETE: &str = "# This export is incomplete.";
+const CLUSTER_UID: &str = "# UID of the Namespace kube-system in the source cluster: ";
+
+/// What `recreate` must know about an export as a whole. A pipe does not pass on the exit code.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExportNotes {
+    pub is_incomplete: bool,
+    /// Empty if the source is unknown. Concatenated exports can have several sources.
+    pub cluster_uids: BTreeSet<String>,
+}
+
+impl ExportNotes {
+    pub fn parse(text: &str) -> Self {
+        let lines = || text.lines().map(str::trim_end);
+        Self {
+            is_incomplete: lines().any(|line| line == INCOMPLETE),
+            cluster_uids: lines()
+                .filter_map(|line| line.strip_prefix(CLUSTER_UID))
+                .map(str::to_owned)
+                .collect(),
+        }
+    }
+
+    pub fn is_from_other_cluster(&self, target_uid: &str) -> bool {
+        self.cluster_uids.iter().any(|uid| uid != target_uid)
+    }
+}
+
+impl fmt::Display for ExportNotes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for uid in &self.cluster_uids {
+            writeln!(f, "{CLUSTER_UID}{}", Line::new(uid))?;
+        }
+        if self.is_incomplete {
+            writeln!(f, "{INCOMPLETE}")?;
+        }
+        Ok(())
+    }
+}
 
 /// Returns whether an export in the text lacks its end. The text may be a concatenation of several exports.
 pub fn is_truncated(text: &str) -> bool {

@@ -64,6 +64,7 @@ pub(super) fn read(
     Ok(Candidates {
         keyspace: lookback.keyspace,
         deleted_after: Some(deleted_after),
+        cluster_uid: None,
     })
 }
 

@@ -4,7 +4,7 @@
 use std::io::{self, BufWriter, Write as _};
 
 use druid_common::output::Stdout;
-use druid_objects::{EXPORT_END, EXPORT_START, ObjectKey, to_yaml};
+use druid_objects::{EXPORT_END, EXPORT_START, ExportNotes, ObjectKey, to_yaml};
 use druid_util::lines::{Line, escape_json};
 use serde_json::Value;
 
@@ -117,13 +117,13 @@ impl Printer {
     }
 
     /// Returns the number of objects.
-    pub(super) fn finish(mut self) -> u64 {
+    pub(super) fn finish(mut self, notes: &ExportNotes) -> u64 {
         // `exit::after_output` reports a failure.
         let _ = match (self.layout, self.count) {
             (Layout::JsonList, 0) => writeln!(self.out, "{JSON_LIST}]}}"),
             (Layout::JsonList, _) => writeln!(self.out, "\n]}}"),
             (Layout::YamlList, 0) => writeln!(self.out, "{YAML_LIST} []"),
-            (Layout::YamlExport, 1..) => writeln!(self.out, "{EXPORT_END}"),
+            (Layout::YamlExport, 1..) => writeln!(self.out, "{notes}{EXPORT_END}"),
             _ => Ok(()),
         };
         self.count

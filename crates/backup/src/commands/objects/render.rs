@@ -4,11 +4,14 @@ use std::io;
 
 use druid_backup_core::changes::Escaped;
 use druid_etcd_format::mvcc::KeyValue;
-use druid_objects::{Export, ObjectKey, ObjectProblem, decode, metadata, remove_managed_fields};
+use druid_objects::{
+    Export, ExportNotes, ObjectKey, ObjectProblem, Shortfall, decode, metadata,
+    remove_managed_fields,
+};
 use serde_json::Value;
 
 use super::print::{Columns, Layout, Printer};
-use super::{COMMAND, Candidates, Request};
+use super::{COMMAND, Candidates, Request, relatives};
 use crate::commands::decoding::Problems;
 use crate::commands::key_reader::KeyReadError;
 use crate::commands::output;
@@ -59,15 +62,31 @@ pub(super) fn print(
         }
 
         selected += 1;
-        if renderer.render(&object, &record).is_err() {
+
+        // A user who names an object has chosen it regardless of its relatives.
+        let caveat = if request.args.export && request.selection.query.names().is_empty() {
+            relatives::judge(
+                &candidates.keyspace,
+                &request.selection.prefixes,
+                &object,
+                key,
+            )?
+        } else {
+            None
+        };
+        if renderer.render(&object, &record, caveat).is_err() {
             // `exit::after_output` reports a failure.
             break;
         }
     }
 
+    let notes = ExportNotes {
+        is_incomplete: renderer.problems.is_incomplete(),
+        cluster_uids: candidates.cluster_uid.iter().cloned().collect(),
+    };
     Ok(Counts {
         selected,
-        printed: renderer.printer.finish(),
+        printed: renderer.printer.finish(&notes),
     })
 }
 
@@ -94,7 +113,17 @@ struct Renderer<'a> {
 }
 
 impl Renderer<'_> {
-    fn render(&mut self, object: &ObjectKey<'_>, record: &KeyValue<'_>) -> io::Result<()> {
+    fn render(
+        &mut self,
+        object: &ObjectKey<'_>,
+        record: &KeyValue<'_>,
+        caveat: Option<Shortfall>,
+    ) -> io::Result<()> {
+        if let Some(omission @ Shortfall::ReleaseReinstalled) = &caveat {
+            self.problems.warn_grouped(record.key, omission);
+            return Ok(());
+        }
+
         let args = &self.request.args;
         let content = match args.output {
             None if !args.export => self.table_content(record),
@@ -105,10 +134,19 @@ impl Renderer<'_> {
             }),
         };
 
-        match content {
-            Some(content) => self.printer.print(object, record.mod_revision, content),
-            None => Ok(()),
+        let Some(content) = content else {
+            return Ok(());
+        };
+
+        match caveat {
+            // The user decides on each of these objects, so each is named.
+            Some(caveat @ Shortfall::DeletedBeforeParent) => {
+                self.problems.warn(record.key, &caveat)
+            }
+            Some(caveat) => self.problems.warn_grouped(record.key, &caveat),
+            None => {}
         }
+        self.printer.print(object, record.mod_revision, content)
     }
 
     /// A table lists an unreadable object too, unless its labels decide.

@@ -61,6 +61,10 @@ pub(crate) fn with_plugin_remedies(message: &str, etcd: &str) -> String {
             "`druid inspect`",
             &format!("`kubectl druid backups {etcd}`"),
         )
+        .replace(
+            "check --store-container and --store-prefix",
+            &format!("run `kubectl druid status {etcd}`"),
+        )
         .replace("--temp-dir", "--node")
         .replace(&format!("-config {PIPED_CONFIG}"), "-config");
 

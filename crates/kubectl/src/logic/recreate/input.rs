@@ -18,6 +18,14 @@ pub(crate) enum InputError {
     )]
     Truncated,
     #[error(
+        "the export is incomplete; follow the remedies that it printed and repeat it, or add --allow-incomplete"
+    )]
+    Incomplete,
+    #[error(
+        "the export is from another cluster than {server}; select its cluster with --kubeconfig or --context, or add --allow-other-cluster"
+    )]
+    OtherCluster { server: String },
+    #[error(
         "the input is not valid YAML or JSON: {0}; correct it, and separate YAML documents with ---"
     )]
     Syntax(#[from] YamlError),
