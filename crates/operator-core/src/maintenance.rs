@@ -11,7 +11,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-pub use conditions::{Assessment, diverged_pods};
+pub use conditions::{Assessment, NO_SPACE_ALARM, diverged_pods};
 pub use history::{Blocker, History, Plan};
 pub use reports::Reports;
 pub use scheduled::{is_scheduled_task, scheduled_task};

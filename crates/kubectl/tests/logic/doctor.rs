@@ -1388,3 +1388,21 @@ fn only_the_start_problem_of_restored_objects_precedes_the_quorum_loss() {
         assert_eq!(codes(&diagnose(&inputs, now()))[0], first);
     }
 }
+
+#[test]
+fn cleared_nospace_alarm_is_not_reported_from_an_outdated_condition() {
+    let mut etcd = etcd();
+    etcd["status"]["conditions"].as_array_mut().unwrap().push(json!({
+        "type": "DatabaseSpaceAvailable", "status": "False", "reason": "NoSpaceAlarm", "message": "full",
+        "lastTransitionTime": now().to_string(), "lastUpdateTime": now().to_string(),
+    }));
+    let mut inputs = DoctorInputs {
+        etcd: EtcdObject::from(etcd),
+        live: Some(live()),
+        ..healthy()
+    };
+    assert!(codes(&diagnose(&inputs, now())).is_empty());
+
+    inputs.live = None;
+    assert!(codes(&diagnose(&inputs, now())).contains(&"DatabaseFull"));
+}

@@ -84,6 +84,9 @@ impl Assessment {
     }
 }
 
+/// The reason of `DatabaseSpaceAvailable` that only repeats the alarm.
+pub const NO_SPACE_ALARM: &str = "NoSpaceAlarm";
+
 fn space(etcd: &str, history: &History, reports: &Reports, plan: Plan) -> Finding {
     let kind = Kind::DatabaseSpaceAvailable;
     if let Some(full) = &history.full {
@@ -118,7 +121,7 @@ fn space(etcd: &str, history: &History, reports: &Reports, plan: Plan) -> Findin
         }
     };
     let message = format!("The NOSPACE alarm is active, so etcd rejects writes; {next}");
-    Finding::new(kind, Truth::False, "NoSpaceAlarm", message)
+    Finding::new(kind, Truth::False, NO_SPACE_ALARM, message)
 }
 
 fn live_data(etcd: &str, full: &Full, reports: &Reports) -> String {

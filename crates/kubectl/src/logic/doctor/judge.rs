@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use druid_api::conditions::{self, Kind};
 use druid_api::{Etcd, EtcdSpec, EtcdStatus, Time, names};
 use druid_operator_core::etcds::risks::{Risk, RiskInputs, SeenNodes};
-use druid_operator_core::maintenance::{Reports, diverged_pods};
+use druid_operator_core::maintenance::{NO_SPACE_ALARM, Reports, diverged_pods};
 use druid_operator_core::render::Spec;
 use druid_operator_core::status::operation::waiting_message;
 use druid_operator_core::status::{Lookup, not_started};
@@ -119,7 +119,11 @@ impl Judge {
         self.record(election::check(&observed.election_leases, now));
         self.operator(etcd, status);
         if report.replicas > 0 {
-            self.check_conditions(status, &maintenance_reports(observed, etcd));
+            self.check_conditions(
+                status,
+                &maintenance_reports(observed, etcd),
+                &report.cluster.alarms,
+            );
             self.cluster(status, report);
             self.check_blocked_join(observed, report);
             self.members(etcd, report);
@@ -218,7 +222,12 @@ impl Judge {
     }
 
     /// Reports the conditions whose messages describe the problem.
-    fn check_conditions(&mut self, status: &EtcdStatus, reports: &Reports) {
+    fn check_conditions(
+        &mut self,
+        status: &EtcdStatus,
+        reports: &Reports,
+        alarms: &Answered<Vec<String>>,
+    ) {
         let failed = |kind| {
             let condition = conditions::find(status, kind).filter(|it| it.status == "False")?;
             Some((
@@ -242,7 +251,9 @@ impl Judge {
         if let Some((says, how)) = failed(Kind::AuthenticationReady) {
             self.add(Finding::AuthenticationNotReady(says), how);
         }
-        if let Some((says, how)) = failed(Kind::DatabaseSpaceAvailable) {
+        if let Some((says, how)) = failed(Kind::DatabaseSpaceAvailable)
+            && !repeats_cleared_alarm(status, alarms)
+        {
             self.add(Finding::DatabaseFull(says), how);
         }
         if let Some((says, how)) = failed(Kind::BackupVerified) {
@@ -689,4 +700,12 @@ impl Member {
             Answered::Known(_) | Answered::Unknown(_) => why,
         }
     }
+}
+
+/// The condition follows the sidecars' periodic reports, so the members' responses are more recent.
+fn repeats_cleared_alarm(status: &EtcdStatus, alarms: &Answered<Vec<String>>) -> bool {
+    let is_cleared = matches!(alarms, Answered::Known(active) if !active.contains(&AlarmKind::NoSpace.to_string()));
+    let condition = conditions::find(status, Kind::DatabaseSpaceAvailable);
+
+    is_cleared && condition.is_some_and(|condition| condition.reason == NO_SPACE_ALARM)
 }
