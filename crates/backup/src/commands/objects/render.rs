@@ -141,7 +141,7 @@ impl Renderer<'_> {
         match caveat {
             // The user decides on each of these objects, so each is named.
             Some(caveat @ Shortfall::DeletedBeforeParent) => {
-                self.problems.warn(record.key, &caveat)
+                self.problems.warn(record.key, &caveat);
             }
             Some(caveat) => self.problems.warn_grouped(record.key, &caveat),
             None => {}
