@@ -73,7 +73,8 @@ fn ambiguous_store_has_no_default_range() {
 
 #[test]
 fn range_of_a_writer_with_a_fast_clock_has_the_upload_times() {
-    let times = [-9000, -8000, -7000, -6000].map(|second| Timestamp::from_second(second).unwrap());
+    // The full snapshot agrees with the store, which shows that the writer of the deltas was wrong.
+    let times = [1000, 1010, 1020, 1030].map(|second| Timestamp::from_second(second).unwrap());
     let uploads: BTreeMap<_, _> = CHAIN.into_iter().zip(times).collect();
 
     let range = summary(&listing(&CHAIN).with_upload_times(&uploads))
