@@ -64,14 +64,22 @@ fn deltas(live: &Live) -> Vec<PathBuf> {
 
 /// Compares the sizes of a new full snapshot and of the member's file with etcd's status, and returns the former.
 fn assert_sizes_match_etcd(live: &Live) -> Value {
-    // The first writes move the end of the history to a small page. Each snapshot commits a transaction, which releases
-    // the pages that earlier ones have freed.
-    for writes in [8, 1, 1] {
-        for _ in 0..writes {
-            put(live.url(), "tick", b"");
-        }
-        live.once("full");
+    for _ in 0..10 {
+        put(live.url(), "tick", b"");
     }
+
+    // Each snapshot commits a transaction, which releases the pages that earlier ones have freed. A lease rewrites only
+    // small pages, whereas a key may share its page with large values.
+    for _ in 0..4 {
+        call(live.url(), "/v3/lease/grant", &json!({ "TTL": 3600 }));
+        run(
+            live,
+            &format!("snapshot - --once full -e {}", live.url()),
+            0,
+        );
+    }
+    live.once("full");
+
     let status = call(live.url(), "/v3/maintenance/status", &json!({}));
     let reported = |field: &str| status[field].as_str().unwrap().parse::<u64>().unwrap();
 
