@@ -81,13 +81,16 @@ impl Tree {
     }
 
     /// Writes all unfinished pages. Returns the ID of the root, which is written last.
-    pub(super) fn finish(mut self, pages: &mut Pages) -> u64 {
-        let mut level = 0;
-        while level + 1 < self.levels.len() {
-            self.close(level, pages);
-            level += 1;
-        }
-        self.levels.pop().map_or(0, |top| pages.append(&top))
+    ///
+    /// The last page of a level joins its parent even if that parent is full. A new parent would have only one child, and
+    /// bbolt panics when it rebalances a node without a sibling (`rebalance` in its `node.go`).
+    pub(super) fn finish(self, pages: &mut Pages) -> u64 {
+        let root = self.levels.into_iter().reduce(|child, mut parent| {
+            let id = pages.append(&child);
+            parent.push(&Item::branch(&child.first, id));
+            parent
+        });
+        root.map_or(0, |root| pages.append(&root))
     }
 }
 

@@ -139,6 +139,23 @@ fn maximum_length_keys_produce_a_deep_tree() {
 const LONGEST: usize = 32768;
 
 #[test]
+fn every_branch_has_two_children() {
+    // Each row fills a leaf, and a branch has room for eight children, so the trees have up to four levels.
+    for count in 1..=80_u8 {
+        let rows = (0..count).map(|key| (vec![key; 100], vec![0; 880]));
+        let rows = Rows::from([(b"key".to_vec(), rows.collect())]);
+        let file = write(&rows, size(1024));
+
+        for (id, page) in (0..).zip(file.chunks(1024)) {
+            if u64_at(page, 0) == Some(id) && u16_at(page, 8) == Some(BRANCH) {
+                assert!(u16_at(page, 10) >= Some(2), "{count} rows, page {id}");
+            }
+        }
+        assert_eq!(read(&file), rows);
+    }
+}
+
+#[test]
 fn input_invalid_for_bbolt_is_rejected() {
     let bucket = || String::from("b");
     let mut writer = Writer::new(PageSize::DEFAULT);
