@@ -1,6 +1,7 @@
 //! Streaming compression and decompression in bounded memory. Both must run on threads that may block.
 
 mod pack;
+mod parallel_gzip;
 mod unpack;
 
 pub use pack::{Packer, Packing};

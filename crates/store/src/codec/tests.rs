@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use druid_backup_core::codec::Codec;
 use proptest::prelude::*;
 
+use super::parallel_gzip::BLOCK_BYTES;
 use super::*;
 
 const LIMIT: Limit = Limit {
@@ -98,6 +99,33 @@ fn gzip_members_are_concatenated() {
 }
 
 #[test]
+fn parallel_gzip_round_trips_at_block_boundaries() {
+    for length in [
+        0,
+        BLOCK_BYTES - 1,
+        BLOCK_BYTES,
+        BLOCK_BYTES + 1,
+        20 * BLOCK_BYTES,
+    ] {
+        let plain: Vec<u8> = (0..251).cycle().take(length).collect();
+        let compressed = packed(Packing::Gzip, 2, &plain);
+        assert!(read(Codec::Gzip, &compressed) == Ok(plain), "{length}");
+    }
+}
+
+#[test]
+fn unfinished_parallel_gzip_is_truncated() {
+    let mut output = Vec::new();
+    let mut packer = Packer::new(Packing::Gzip, 2, &mut output).unwrap();
+    packer.write_all(&vec![7; 20 * BLOCK_BYTES]).unwrap();
+    drop(packer);
+
+    assert!(output.len() > 1000, "no member was written");
+    let error = read(Codec::Gzip, &output).map(drop).unwrap_err();
+    assert!(error.contains("truncated"), "{error}");
+}
+
+#[test]
 fn decompression_bomb_is_stopped() {
     let zeros = packed(Packing::Gzip, 0, &vec![0; 8 << 20]);
     let small = Limit {
@@ -140,10 +168,5 @@ proptest! {
             let packed = packed(packing, threads, &bytes);
             prop_assert_eq!(read(packing.codec(), &packed).unwrap(), bytes.clone());
         }
-        // The output is one gzip member, so single-member readers get all of it.
-        let packed = packed(Packing::Gzip, threads, &bytes);
-        let mut one = Vec::new();
-        flate2::read::GzDecoder::new(packed.as_slice()).read_to_end(&mut one).unwrap();
-        prop_assert_eq!(one, bytes);
     }
 }
