@@ -17,6 +17,7 @@
 
 mod commit;
 mod grow;
+mod outline;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ mod write_tests;
 use thiserror::Error;
 
 pub use commit::{Commit, retain};
+pub use outline::{Outline, OutlineWriter};
 pub use read::{PastEnd, ReadAt, Reader, Row, WalkError, is_unmodified_copy, length, walk};
 pub use write::{DrainError, Finish, PageSize, Sink, StreamingWriter, WriteError, Writer};
 

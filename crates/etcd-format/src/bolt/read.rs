@@ -76,10 +76,12 @@ pub enum WalkError<R, V> {
 /// Returns the size of the database according to its meta pages. The first 128 KiB suffice for the largest page size,
 /// 64 KiB. The file may be longer if it has pages that were never used.
 pub fn length(head: &[u8]) -> Result<u64, BoltDamage> {
-    match Meta::latest(&head) {
-        Ok(Some(meta)) => Ok(meta.length()),
-        Ok(None) | Err(PastEnd { .. }) => Err(BoltDamage::NoMeta),
-    }
+    Ok(Meta::of_head(head)?.length())
+}
+
+/// Returns the page size, from the same leading bytes as [`length`].
+pub(super) fn page_size(head: &[u8]) -> Result<usize, BoltDamage> {
+    Ok(Meta::of_head(head)?.page_size)
 }
 
 /// Returns whether both meta pages have the same root, as in the copy that bbolt streams for a snapshot. Every commit
@@ -458,6 +460,13 @@ struct Meta {
 }
 
 impl Meta {
+    fn of_head(head: &[u8]) -> Result<Self, BoltDamage> {
+        match Self::latest(&head) {
+            Ok(Some(meta)) => Ok(meta),
+            Ok(None) | Err(PastEnd { .. }) => Err(BoltDamage::NoMeta),
+        }
+    }
+
     /// Returns the size in bytes up to the high-water mark.
     fn length(&self) -> u64 {
         self.pages.saturating_mul(self.page_size as u64)

@@ -1,0 +1,126 @@
+//! Compares walks of outlines with walks of their databases.
+
+use std::convert::Infallible;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::bolt::{PageSize, PastEnd, Sink as _, WalkError, Writer, walk};
+
+const PAGE: usize = 1024;
+
+/// What the invariant promises about a row.
+#[derive(Debug, PartialEq)]
+struct SeenRow {
+    bucket: Vec<u8>,
+    key: Vec<u8>,
+    value_bytes: usize,
+    short_value: Option<Vec<u8>>,
+}
+
+type Walked = (Vec<SeenRow>, Result<(), WalkError<PastEnd, Infallible>>);
+
+fn walked(source: impl ReadAt<Error = PastEnd>) -> Walked {
+    let mut rows = Vec::new();
+    let result = walk(source, |row| {
+        let is_short = row.value.len() as u64 <= MAX_VALUE_BYTES;
+        rows.push(SeenRow {
+            bucket: row.bucket.to_vec(),
+            key: row.key.to_vec(),
+            value_bytes: row.value.len(),
+            short_value: is_short.then(|| row.value.to_vec()),
+        });
+        Ok(())
+    });
+    (rows, result)
+}
+
+/// Returns the size of the outline.
+fn assert_equal_walks(file: &[u8], chunk_bytes: usize) -> usize {
+    let mut writer = OutlineWriter::new(file).unwrap();
+    let output: Vec<u8> = file
+        .chunks(chunk_bytes)
+        .flat_map(|chunk| writer.feed(chunk))
+        .collect();
+
+    assert_eq!(walked(writer.finish(output.as_slice())), walked(file));
+    output.len()
+}
+
+fn database(value_lengths: &[usize]) -> Vec<u8> {
+    let mut writer = Writer::new(PageSize::new(PAGE).unwrap());
+    writer.bucket(b"inline").unwrap();
+    writer.row(b"long", &[1; 100]).unwrap();
+    writer.row(b"short", b"value").unwrap();
+
+    writer.bucket(b"key").unwrap();
+    for (key, length) in (1_u32..).zip(value_lengths) {
+        writer.row(&key.to_be_bytes(), &vec![7; *length]).unwrap();
+    }
+
+    let metas = writer.finish().metas;
+    [metas, std::mem::take(writer.out())].concat()
+}
+
+#[test]
+fn snapshots_of_etcd_keep_their_rows_with_any_chunk_size() {
+    for file in [
+        &include_bytes!("../../../tests/data/etcd-3.4.34.db")[..],
+        &include_bytes!("../../../tests/data/etcd-3.5.27.db")[..],
+    ] {
+        for chunk_bytes in [1, 1000, 4096, file.len()] {
+            assert_equal_walks(file, chunk_bytes);
+        }
+    }
+}
+
+#[test]
+fn long_values_take_no_space() {
+    let file = database(&[3000; 500]);
+    assert!(assert_equal_walks(&file, 5000) < file.len() / 20);
+}
+
+#[test]
+fn every_flipped_byte_has_the_same_effect_on_both_walks() {
+    let mut file = database(&[10, 900, 1300, 64, 65, 1300, 0]);
+    let mut detected = 0;
+
+    for offset in 0..file.len() {
+        let bit = 1 << (offset % 7);
+        file[offset] ^= bit;
+        assert_equal_walks(&file, file.len());
+        detected += usize::from(walked(file.as_slice()).1.is_err());
+        file[offset] ^= bit;
+    }
+    assert!(detected > 100, "{detected}");
+}
+
+#[test]
+fn truncated_database_is_reported() {
+    let file = database(&[900; 9]);
+    assert_equal_walks(&file[..file.len() - 100], PAGE);
+}
+
+proptest! {
+    #[test]
+    fn value_that_imitates_a_leaf_hides_no_row(
+        lengths in prop::collection::vec(0..5000_usize, 1..30),
+        overflow_pages in 0..6_u32,
+    ) {
+        let mut file = database(&lengths);
+        for (id, page) in (0..).zip(file.chunks_mut(PAGE)) {
+            if page.starts_with(&[7; HEADER + ELEMENT]) {
+                // The imitation has one value, which covers the following pages.
+                let mut imitation = Vec::new();
+                grow::header(&mut imitation, id, LEAF, 1, overflow_pages);
+                for field in [0, 16, 1, 900 + 1024 * overflow_pages] {
+                    imitation.extend(field.to_le_bytes());
+                }
+                page[..imitation.len()].copy_from_slice(&imitation);
+            }
+        }
+
+        prop_assert_eq!(walked(file.as_slice()).0.len(), 2 + lengths.len());
+        assert_equal_walks(&file, 777);
+    }
+}
