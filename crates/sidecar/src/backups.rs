@@ -1,7 +1,8 @@
 //! The backup store operations of an initialization: list, compare histories, and restore.
 
+use druid_backup::restore::fingerprint::fingerprint_at;
 use druid_backup::restore::fork::ForkLimits;
-use druid_backup::restore::read::{self, ReadError};
+use druid_backup::restore::read::ReadError;
 use druid_backup_core::history::History;
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::restorable::coverage_by_name;
@@ -123,7 +124,7 @@ impl StoreBackups {
             );
         }
         let read = |object: &Object, at| {
-            match read::fingerprint_at(runtime, &self.location.store, object, Some(at), spool) {
+            match fingerprint_at(runtime, &self.location, object, Some(at), spool) {
                 Err(ReadError::Store(error))
                     if error.key_error().is_none() && !error.is_archived() =>
                 {

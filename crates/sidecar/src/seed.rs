@@ -16,8 +16,9 @@ pub(super) mod wal_replay;
 use std::sync::Arc;
 
 use druid_backup::meter::{Channel, Meter};
+use druid_backup::restore::fingerprint::fingerprint_at;
 use druid_backup::restore::fork::{self, Fork, ForkError};
-use druid_backup::restore::read::{self, ReadError};
+use druid_backup::restore::read::ReadError;
 use druid_backup::restore::source::RestoreSource;
 use druid_backup_core::history::Fingerprint;
 use druid_backup_core::listing::Object;
@@ -244,13 +245,7 @@ fn stored_fingerprint(
 ) -> Result<Option<Fingerprint>, SeedError> {
     create_private_dir(&store.spool)?;
 
-    match read::fingerprint_at(
-        runtime,
-        &store.location.store,
-        object,
-        revision,
-        &store.spool,
-    ) {
+    match fingerprint_at(runtime, &store.location, object, revision, &store.spool) {
         Err(ReadError::Damaged(_)) => Ok(None),
         Err(ReadError::Store(error)) if error.is_archived() => Ok(None),
         // The first encrypted full snapshot can have the same revision.

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use druid_backup::meter::{Channel, Meter};
+use druid_backup::restore::base::BaseDownload;
 use druid_backup::restore::database::{self, Replayed, RestoreError};
 use druid_backup::restore::progress::BesideEtcd;
-use druid_backup::restore::read;
 use druid_backup::restore::source::RestoreSource;
 use druid_backup::restore::verification::RestoreTest;
 use druid_backup_core::auth::{AuthLoss, UserNames};
@@ -109,16 +109,15 @@ impl Verifier {
             source: Box::new(error),
         };
         let meter = Meter::new(Channel::Log);
-        let base = read::base(
+        let download = BaseDownload {
             runtime,
-            &self.location,
+            location: &self.location,
             object,
-            &self.spool,
-            &BesideEtcd(&meter),
-        )
-        .map_err(unreadable)?;
-        let sha256 =
-            read::stored_digest(runtime, &self.location, object, &meter).map_err(unreadable)?;
+            directory: &self.spool,
+            progress: &BesideEtcd(&meter),
+        };
+        let (base, sha256) = download.outline_and_stored_digest().map_err(unreadable)?;
+
         Ok(json!({
             "name": name,
             "lastRevision": base.holds.get(),

@@ -5,7 +5,7 @@ mod parallel_gzip;
 mod unpack;
 
 pub use pack::{Packer, Packing};
-pub use unpack::{Limit, unpack};
+pub use unpack::{Limit, Unpack, unpack};
 
 #[cfg(test)]
 mod tests;

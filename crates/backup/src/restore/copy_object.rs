@@ -151,10 +151,8 @@ fn check(
                     .advance(piece.len() as u64)
                     .map_err(ReadError::Spool)
             })?;
-            let digested = trailer.finish();
-            digested
-                .map(drop)
-                .map_err(|it| ReadError::Damaged(it.to_string()))
+            trailer.finish()?;
+            Ok(())
         }
         Kind::Delta { .. } => read::drain(&mut unpacked, object).map(drop),
     }

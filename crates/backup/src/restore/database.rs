@@ -22,10 +22,11 @@ use druid_etcd_format::snapshot_file::{Database, SnapshotSummary};
 use druid_store::{ErrorKind, StoreError};
 use thiserror::Error;
 
+use super::base::Base;
 use super::evidence::Evidence;
 use super::output::{close, into_file};
 use super::progress::{Observer, Progress};
-use super::read::{Base, ReadError};
+use super::read::ReadError;
 pub use super::replay::PlanError;
 use super::replay::{ChainReplay, ReplayFailure};
 use super::source::RestoreSource;

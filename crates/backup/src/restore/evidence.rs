@@ -17,8 +17,9 @@ use druid_store::location::Location;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 
+use super::base::{Base, BaseDownload};
 use super::progress::Observer;
-use super::read::{self, Base, ReadError};
+use super::read::{self, ReadError};
 
 /// An object that could not be read.
 pub(super) type Unreadable = Box<(Key, ReadError)>;
@@ -88,7 +89,15 @@ impl<'a> Evidence<'a> {
         if let Some((_, base)) = kept {
             return Ok(base);
         }
-        let base = read::base(self.runtime, self.location, object, self.spool, progress);
+
+        let download = BaseDownload {
+            runtime: self.runtime,
+            location: self.location,
+            object,
+            directory: self.spool,
+            progress,
+        };
+        let base = download.complete();
         let base = base.map_err(|error| (object.key.clone(), error))?;
         let compacted = compaction_revision(Database::of(&base.file))
             .map_err(|error| unreadable_database(object, error))?;

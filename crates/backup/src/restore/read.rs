@@ -1,22 +1,14 @@
 //! Reads, decompresses and verifies one object. Errors distinguish a corrupt object from a failure of the store or the
 //! local disk.
 
-use std::fmt::Write as _;
 use std::io::{self, Read};
-use std::path::Path;
 use std::sync::Arc;
 
 use druid_backup_core::codec::{self, Codec, HEAD, Magic};
 use druid_backup_core::delta::{Decoder, Event, Summary};
-use druid_backup_core::history::{self, Fingerprint, LastRevision};
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::Kind;
-use druid_common::files::read_at::FileAt;
-use druid_common::files::scratch::Scratch;
-use druid_etcd_format::Revision;
-use druid_etcd_format::snapshot_file::{
-    self, Database, Digested, Extent, SnapshotDamage, VerifyError,
-};
+use druid_etcd_format::snapshot_file::{Extent, SnapshotDamage};
 use druid_store::codec::{Limit, unpack};
 use druid_store::encrypted::is_name_of;
 use druid_store::encryption::Keys;
@@ -24,12 +16,8 @@ use druid_store::encryption::format::{self, DecryptFailure};
 use druid_store::location::Location;
 use druid_store::read::{ObjectReader, store_error};
 use druid_store::{ErrorKind, Store, StoreError};
-use druid_util::sha256::Sha256;
 use thiserror::Error;
 use tokio::runtime::Handle;
-
-use super::hasher::Hasher;
-use super::progress::{ObservedFile, Observer, Progress, Unobserved};
 
 /// Bytes decompressed at a time. The first piece is large enough for [`Extent`].
 pub(super) const PIECE: usize = 2 * Extent::HEAD;
@@ -54,14 +42,10 @@ pub enum ReadError {
     Spool(io::Error),
 }
 
-/// A verified full snapshot on local disk.
-#[derive(Debug)]
-pub struct Base {
-    /// An unnamed file with the database and its checksum.
-    pub file: FileAt<Scratch>,
-    pub summary: snapshot_file::SnapshotSummary,
-    /// The revision that the database actually contains.
-    pub holds: Revision,
+impl From<SnapshotDamage> for ReadError {
+    fn from(damage: SnapshotDamage) -> Self {
+        Self::Damaged(damage.to_string())
+    }
 }
 
 /// Opens the compressed bytes of an object. See [`decode`].
@@ -129,122 +113,6 @@ pub(super) fn classify(error: &io::Error) -> ReadError {
         }
         Some(failure) => ReadError::Store(failure.clone()),
         None => ReadError::Damaged(error.to_string()),
-    }
-}
-
-/// Decompresses a full snapshot into an unnamed file in `directory`, and verifies its checksum and every page.
-pub fn base(
-    runtime: &Handle,
-    location: &Location,
-    object: &Object,
-    directory: &Path,
-    progress: &dyn Observer,
-) -> Result<Base, ReadError> {
-    progress
-        .observe(Progress::Base(&object.key))
-        .map_err(ReadError::Spool)?;
-    progress
-        .start_stage("downloading the full snapshot", object.bytes)
-        .map_err(ReadError::Spool)?;
-    let downloaded = download(runtime, &location.store, object, directory, progress)?;
-    verify_pages(object, downloaded, progress)
-}
-
-/// A full snapshot on local disk, of which only the checksum is verified.
-pub(super) struct Downloaded {
-    spool: Scratch,
-    digested: Digested,
-}
-
-/// The first step of [`base`]. Advances the current stage by the stored bytes.
-pub(super) fn download(
-    runtime: &Handle,
-    store: &Arc<dyn Store>,
-    object: &Object,
-    directory: &Path,
-    progress: &dyn Observer,
-) -> Result<Downloaded, ReadError> {
-    let (codec, packed) = open(runtime, store, object)?;
-    let mut unpacked = unpack(codec, packed, LIMIT);
-    let mut spool = Scratch::new(directory, progress.volume()).map_err(ReadError::Spool)?;
-    let damaged = |it: SnapshotDamage| ReadError::Damaged(it.to_string());
-    let hasher = Hasher::start().map_err(ReadError::Spool)?;
-    let (mut extent, mut bytes, mut reported) = (None, 0, 0);
-    loop {
-        let mut piece = hasher.buffer(PIECE);
-        match fill(&mut unpacked, &mut piece).map_err(|it| classify(&it))? {
-            0 => break,
-            length => piece.truncate(length),
-        }
-        let known = extent.map_or_else(|| Extent::of(&piece), Ok);
-        let known = known.map_err(damaged)?;
-        bytes += piece.len() as u64;
-        known.admit(bytes).map_err(damaged)?;
-        extent = Some(known);
-        spool.append(&piece).map_err(ReadError::Spool)?;
-        hasher.feed(piece).map_err(ReadError::Spool)?;
-        progress
-            .advance(unpacked.taken() - reported)
-            .map_err(ReadError::Spool)?;
-        reported = unpacked.taken();
-    }
-    let trailer = hasher.finish().map_err(ReadError::Spool)?;
-    let digested = trailer.finish().map_err(damaged)?;
-    Ok(Downloaded { spool, digested })
-}
-
-/// Returns the hexadecimal SHA-256 of an object's stored bytes.
-pub fn stored_digest(
-    runtime: &Handle,
-    location: &Location,
-    object: &Object,
-    progress: &dyn Observer,
-) -> Result<String, ReadError> {
-    progress
-        .start_stage("hashing the stored snapshot", object.bytes)
-        .map_err(ReadError::Spool)?;
-    let mut packed = stored(runtime, &location.store, object);
-    let mut digest = Sha256::new();
-    each_piece(&mut packed, |piece| {
-        digest.update(piece);
-        progress
-            .advance(piece.len() as u64)
-            .map_err(ReadError::Spool)
-    })?;
-    let mut text = String::new();
-    for byte in digest.finalize() {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    Ok(text)
-}
-
-/// Verifies every page, and that the database reaches the revision in the object's name.
-pub(super) fn verify_pages(
-    object: &Object,
-    Downloaded { spool, digested }: Downloaded,
-    progress: &dyn Observer,
-) -> Result<Base, ReadError> {
-    progress
-        .start_stage("verifying the full snapshot", Some(digested.bytes))
-        .map_err(ReadError::Spool)?;
-    let file = FileAt::new(spool).map_err(ReadError::Spool)?;
-    let summary = snapshot_file::summarize(ObservedFile(&file, progress), digested);
-    let summary = summary.map_err(|error| match error {
-        VerifyError::Damage(damage) => ReadError::Damaged(damage.to_string()),
-        VerifyError::Read(error) => ReadError::Spool(error),
-    })?;
-    let named = object.key.name.last();
-    match Revision::new(summary.revision).filter(|holds| *holds >= named) {
-        Some(holds) => Ok(Base {
-            file,
-            summary,
-            holds,
-        }),
-        None => Err(ReadError::Damaged(format!(
-            "the full snapshot is named for revision {named} and reaches only {}",
-            summary.revision
-        ))),
     }
 }
 
@@ -344,36 +212,6 @@ pub(crate) fn events<E: From<ReadError>>(
             length => events.take(&piece[..length], &mut each)?,
         }
     }
-}
-
-/// Verifies an object and returns the fingerprint of revision `at`, by default its last revision. Returns `None` if the
-/// object lacks those events. A full snapshot requires space in `directory`.
-pub fn fingerprint_at(
-    runtime: &Handle,
-    store: &Arc<dyn Store>,
-    object: &Object,
-    at: Option<Revision>,
-    directory: &Path,
-) -> Result<Option<Fingerprint>, ReadError> {
-    if object.key.name.kind() == Kind::Full {
-        let downloaded = download(runtime, store, object, directory, &Unobserved)?;
-        let base = verify_pages(object, downloaded, &Unobserved)?;
-        let fingerprint = history::of_database(Database::of(&base.file), at.unwrap_or(base.holds));
-        return fingerprint.map_err(|it| ReadError::Damaged(it.to_string()));
-    }
-    let (codec, packed) = open(runtime, store, object)?;
-    let (mut events, mut last) = (Events::new(), LastRevision::default());
-    each_piece(&mut unpack(codec, packed, LIMIT), |piece| {
-        events.take(piece, |event| {
-            if at.is_none_or(|at| event.revision <= at) {
-                last.push(event);
-            }
-            Ok::<(), ReadError>(())
-        })
-    })?;
-    events.finish(object)?;
-    let fingerprint = last.fingerprint();
-    Ok(fingerprint.filter(|it| at.is_none_or(|at| it.revision == at)))
 }
 
 /// Verifies an uncompressed delta and discards its events.

@@ -23,8 +23,9 @@ use self::decompress::Piece;
 pub use self::failure::PlanError;
 pub(super) use self::failure::ReplayFailure;
 use self::failure::SinkError;
+use super::base::Base;
 use super::progress::{ObservedFile, Observer, Progress};
-use super::read::{Base, Events};
+use super::read::Events;
 use super::shrinking_file::ShrinkingFile;
 use super::source::RestoreSource;
 

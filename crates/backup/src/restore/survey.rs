@@ -1,5 +1,7 @@
 //! Verifies every snapshot in a listing.
 
+use std::cell::Cell;
+use std::io;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
@@ -11,7 +13,8 @@ use druid_store::location::Location;
 use tokio::runtime::Handle;
 
 use super::agreement;
-use super::progress::{Observer, Unobserved};
+use super::base::BaseDownload;
+use super::progress::{Observer, Progress};
 use super::read::{self, ReadError};
 pub(crate) use super::survey_error::SurveyError;
 
@@ -94,9 +97,22 @@ fn read_one(
     progress: &(dyn Observer + Sync),
 ) -> Result<ObjectCheck, ReadError> {
     let read = match object.key.name.kind() {
-        Kind::Full => read::download(runtime, &location.store, object, directory, progress)
-            .and_then(|it| read::verify_pages(object, it, &Unobserved))
-            .map(|base| ObjectCheck::Whole(Some(base.holds))),
+        Kind::Full => {
+            let progress = &StoredBytes {
+                survey: progress,
+                remaining: Cell::new(object.bytes.unwrap_or(0)),
+            };
+            let download = BaseDownload {
+                runtime,
+                location,
+                object,
+                directory,
+                progress,
+            };
+            download
+                .outline()
+                .map(|base| ObjectCheck::Whole(Some(base.holds)))
+        }
         Kind::Delta { .. } => {
             progress
                 .advance(object.bytes.unwrap_or(0))
@@ -107,5 +123,23 @@ fn read_one(
     match read {
         Err(ReadError::Damaged(why)) => Ok(ObjectCheck::Damaged(why)),
         read => read,
+    }
+}
+
+/// A survey is one stage, to which each snapshot contributes only its stored size.
+struct StoredBytes<'a> {
+    survey: &'a dyn Observer,
+    remaining: Cell<u64>,
+}
+
+impl Observer for StoredBytes<'_> {
+    fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
+        let Progress::Bytes(bytes) = progress else {
+            return Ok(());
+        };
+
+        let counted = bytes.min(self.remaining.get());
+        self.remaining.update(|remaining| remaining - counted);
+        self.survey.advance(counted)
     }
 }

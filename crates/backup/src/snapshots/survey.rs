@@ -33,8 +33,10 @@ use tokio::task::spawn_blocking;
 use super::SnapshotterOptions;
 use crate::capture::history::{of_etcd, origin_of};
 use crate::full::FullError;
+use crate::restore::base::BaseDownload;
+use crate::restore::fingerprint::fingerprint_at;
 use crate::restore::progress::{BesideEtcd, Unobserved};
-use crate::restore::read::{self, ReadError};
+use crate::restore::read::ReadError;
 use crate::timelines::{author, write_record};
 
 pub(super) const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -372,7 +374,7 @@ impl Surveyor {
             &self.location,
             &probe.object,
             move |runtime, location, object| {
-                read::fingerprint_at(runtime, &location.store, object, at, &directory)
+                fingerprint_at(runtime, location, object, at, &directory)
             },
         );
         let stored = stored.await?.flatten();
@@ -396,13 +398,14 @@ impl Surveyor {
     pub(super) async fn stored_auth(&self, base: &Object) -> Result<Option<AuthState>, StoreError> {
         let directory = self.temporary.clone();
         let read = read_object(&self.location, base, move |runtime, location, object| {
-            let base = read::base(
+            let download = BaseDownload {
                 runtime,
                 location,
                 object,
-                &directory,
-                &BesideEtcd(&Unobserved),
-            )?;
+                directory: &directory,
+                progress: &BesideEtcd(&Unobserved),
+            };
+            let base = download.outline()?;
             let state = AuthState::of_database(Database::of(&base.file));
             state.map_err(|it| ReadError::Damaged(it.to_string()))
         });

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use druid_backup::full;
 use druid_backup::meter::Channel;
+use druid_backup::restore::base::BaseDownload;
 use druid_backup::restore::progress::{BesideEtcd, Observer, Unobserved};
-use druid_backup::restore::read;
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::{NameError, Prefix};
 use druid_backup_core::timeline::Timeline;
@@ -224,13 +224,14 @@ impl Snapshots {
             .ui
             .get()
             .map_or::<&dyn Observer, _>(&Unobserved, |ui| &**ui);
-        match read::base(
+        let download = BaseDownload {
             runtime,
-            &location,
+            location: &location,
             object,
-            &self.0.dir,
-            &BesideEtcd(progress),
-        ) {
+            directory: &self.0.dir,
+            progress: &BesideEtcd(progress),
+        };
+        match download.outline() {
             Ok(base) => SnapshotWork::Verified {
                 revision: base.summary.revision,
                 bytes: base.summary.bytes,

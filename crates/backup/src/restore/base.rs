@@ -1,0 +1,216 @@
+//! Downloads a full snapshot, and verifies its checksum and every page.
+//!
+//! A restore stores the complete database. A verification stores only its [`Outline`], and runs the same checks on that.
+
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use druid_backup_core::listing::Object;
+use druid_common::files::read_at::FileAt;
+use druid_common::files::scratch::Scratch;
+use druid_common::files::writeback;
+use druid_etcd_format::Revision;
+use druid_etcd_format::bolt::{Outline, OutlineWriter, ReadAt};
+use druid_etcd_format::snapshot_file::{
+    self, Digested, Extent, SnapshotDamage, SnapshotSummary, VerifyError, hex,
+};
+use druid_store::codec::{Unpack, unpack};
+use druid_store::location::Location;
+use druid_store::read::ObjectReader;
+use druid_util::sha256::Sha256;
+use tokio::runtime::Handle;
+
+use super::hasher::Hasher;
+use super::progress::{ObservedFile, Observer, Progress};
+use super::read::{self, LIMIT, PIECE, ReadError};
+
+/// A verified full snapshot on local disk.
+#[derive(Debug)]
+pub struct Base<F = FileAt<Scratch>> {
+    /// An unnamed file with the database and its checksum.
+    pub file: F,
+    pub summary: SnapshotSummary,
+    /// The revision that the database actually contains.
+    pub holds: Revision,
+}
+
+/// A verified full snapshot whose long values read as zeros.
+pub type OutlinedBase = Base<Outline<FileAt<Scratch>>>;
+
+pub struct BaseDownload<'a> {
+    pub runtime: &'a Handle,
+    pub location: &'a Location,
+    pub object: &'a Object,
+    /// The directory for the unnamed file.
+    pub directory: &'a Path,
+    pub progress: &'a dyn Observer,
+}
+
+/// A snapshot of which the first piece has been decompressed.
+struct OpenSnapshot<R> {
+    head: Vec<u8>,
+    rest: Unpack<R>,
+}
+
+impl BaseDownload<'_> {
+    /// Stores the complete snapshot.
+    pub fn complete(&self) -> Result<Base, ReadError> {
+        self.complete_into(self.scratch()?)
+    }
+
+    /// Like [`Self::complete`], for a file that may have to become durable. The disk then works during the download.
+    pub(super) fn complete_with_writeback(&self) -> Result<Base, ReadError> {
+        let scratch = self.scratch()?;
+        let file = scratch.file().try_clone().map_err(ReadError::Spool)?;
+        writeback::during(&file, || self.complete_into(scratch), ReadError::Spool)
+    }
+
+    /// Stores only the outline.
+    pub fn outline(&self) -> Result<OutlinedBase, ReadError> {
+        self.outline_from(self.stored())
+    }
+
+    /// Like [`Self::outline`], and also returns the hexadecimal SHA-256 of the stored bytes.
+    pub fn outline_and_stored_digest(&self) -> Result<(OutlinedBase, String), ReadError> {
+        let digest = Arc::default();
+        let base = self.outline_from(HashingReader {
+            stored: self.stored(),
+            digest: Arc::clone(&digest),
+        })?;
+
+        // Every decoder rejects trailing bytes, so it has read the whole object.
+        let digest = digest
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        Ok((base, hex(&digest.finalize())))
+    }
+
+    fn complete_into(&self, mut scratch: Scratch) -> Result<Base, ReadError> {
+        let snapshot = self.open(self.stored())?;
+        let digested = self.decompress(snapshot, |piece| scratch.append(piece))?;
+
+        let file = FileAt::new(scratch).map_err(ReadError::Spool)?;
+        self.verify_pages(file, digested)
+    }
+
+    fn outline_from(&self, stored: impl Read + Send + 'static) -> Result<OutlinedBase, ReadError> {
+        let mut scratch = self.scratch()?;
+        let snapshot = self.open(stored)?;
+        let mut writer = OutlineWriter::new(&snapshot.head).map_err(SnapshotDamage::from)?;
+        let digested = self.decompress(snapshot, |piece| scratch.append(&writer.feed(piece)))?;
+
+        let file = FileAt::new(scratch).map_err(ReadError::Spool)?;
+        self.verify_pages(writer.finish(file), digested)
+    }
+
+    fn scratch(&self) -> Result<Scratch, ReadError> {
+        Scratch::new(self.directory, self.progress.volume()).map_err(ReadError::Spool)
+    }
+
+    fn stored(&self) -> ObjectReader {
+        read::stored(self.runtime, &self.location.store, self.object)
+    }
+
+    fn open(
+        &self,
+        stored: impl Read + Send + 'static,
+    ) -> Result<OpenSnapshot<impl Read>, ReadError> {
+        self.progress
+            .observe(Progress::Base(&self.object.key))
+            .map_err(ReadError::Spool)?;
+        self.progress
+            .start_stage("downloading the full snapshot", self.object.bytes)
+            .map_err(ReadError::Spool)?;
+
+        let (codec, compressed) = read::decode(stored, self.location.store.keys(), self.object)?;
+        let mut rest = unpack(codec, compressed, LIMIT);
+        let head = next_piece(&mut rest, vec![0; PIECE])?;
+        if head.is_empty() {
+            return Err(SnapshotDamage::Size { bytes: 0 }.into());
+        }
+        Ok(OpenSnapshot { head, rest })
+    }
+
+    /// Passes each piece to `store`, and verifies the checksum.
+    fn decompress(
+        &self,
+        OpenSnapshot { head, mut rest }: OpenSnapshot<impl Read>,
+        mut store: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<Digested, ReadError> {
+        let extent = Extent::of(&head)?;
+        let hasher = Hasher::start().map_err(ReadError::Spool)?;
+
+        let mut piece = head;
+        let mut decompressed_bytes = 0;
+        let mut reported_bytes = 0;
+        while !piece.is_empty() {
+            decompressed_bytes += piece.len() as u64;
+            extent.admit(decompressed_bytes)?;
+            store(&piece).map_err(ReadError::Spool)?;
+            hasher.feed(piece).map_err(ReadError::Spool)?;
+
+            self.progress
+                .advance(rest.taken() - reported_bytes)
+                .map_err(ReadError::Spool)?;
+            reported_bytes = rest.taken();
+
+            piece = next_piece(&mut rest, hasher.buffer(PIECE))?;
+        }
+
+        let trailer = hasher.finish().map_err(ReadError::Spool)?;
+        Ok(trailer.finish()?)
+    }
+
+    /// Verifies every page, and that the database reaches the revision in the object's name.
+    fn verify_pages<F: ReadAt<Error = io::Error>>(
+        &self,
+        file: F,
+        digested: Digested,
+    ) -> Result<Base<F>, ReadError> {
+        self.progress
+            .start_stage("verifying the full snapshot", Some(digested.bytes))
+            .map_err(ReadError::Spool)?;
+        let summary = snapshot_file::summarize(ObservedFile(&file, self.progress), digested)
+            .map_err(|error| match error {
+                VerifyError::Damage(damage) => damage.into(),
+                VerifyError::Read(error) => ReadError::Spool(error),
+            })?;
+
+        let named = self.object.key.name.last();
+        let Some(holds) = Revision::new(summary.revision).filter(|holds| *holds >= named) else {
+            return Err(ReadError::Damaged(format!(
+                "the full snapshot is named for revision {named} and reaches only {}",
+                summary.revision
+            )));
+        };
+        Ok(Base {
+            file,
+            summary,
+            holds,
+        })
+    }
+}
+
+/// Fills the buffer. The piece is empty at the end of the input.
+fn next_piece(input: &mut impl Read, mut buffer: Vec<u8>) -> Result<Vec<u8>, ReadError> {
+    let length = read::fill(input, &mut buffer).map_err(|error| read::classify(&error))?;
+    buffer.truncate(length);
+    Ok(buffer)
+}
+
+/// The digest is shared, because the decoders do not return their reader.
+struct HashingReader {
+    stored: ObjectReader,
+    digest: Arc<Mutex<Sha256>>,
+}
+
+impl Read for HashingReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.stored.read(buffer)?;
+        let mut digest = self.digest.lock().unwrap_or_else(PoisonError::into_inner);
+        digest.update(&buffer[..length]);
+        Ok(length)
+    }
+}
