@@ -51,6 +51,7 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use thiserror::Error;
 
+pub use build::PartialDataDir;
 pub use rebuild::RebuildError;
 pub use single_member::SingleMemberError;
 

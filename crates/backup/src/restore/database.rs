@@ -1,10 +1,11 @@
 //! Builds a database from a snapshot chain by executing the steps that `restorable` returns.
 //!
 //! The full snapshot is decompressed into a temporary file and verified. Its rows and the events of the deltas are then
-//! written into a new database. Patching the snapshot in place would save one copy, but the rewrite drops free pages
-//! and can end at any revision.
+//! written into a new database, which has no free pages and can end at any revision. If neither is needed, the temporary
+//! file becomes the database: see [`in_place`].
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fs::File;
 use std::io;
 
@@ -14,10 +15,10 @@ use druid_backup_core::names::Key;
 use druid_backup_core::origin::Origin;
 use druid_backup_core::point::{Point, TimeWarning};
 use druid_backup_core::raft_index::{StartInputs, highest_start, recorded_start};
-use druid_backup_core::replay::{Plan, ReplayReport};
+use druid_backup_core::replay::{Plan, ReplayReport, RowSelection, in_place};
 use druid_backup_core::restorable::{Read, ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route};
 use druid_common::clock;
-use druid_etcd_format::bolt::{DrainError, Sink};
+use druid_etcd_format::bolt::{DrainError, PageSize, Reader, Sink, Writer};
 use druid_etcd_format::snapshot_file::{Database, SnapshotSummary};
 use druid_store::{ErrorKind, StoreError};
 use thiserror::Error;
@@ -28,7 +29,8 @@ use super::output::{close, into_file};
 use super::progress::{Observer, Progress};
 use super::read::ReadError;
 pub use super::replay::PlanError;
-use super::replay::{ChainReplay, ReplayFailure};
+use super::replay::{ChainReplay, ReplayFailure, WrittenDatabase};
+use super::shrinking_file::ShrinkingFile;
 use super::source::RestoreSource;
 
 /// A database that is written but not yet synced to disk.
@@ -88,18 +90,27 @@ pub fn replay(
     into: &File,
     progress: &dyn Observer,
 ) -> Result<Replayed, RestoreError> {
-    let open = || into.set_len(0).map(|()| into_file(into));
-    let finish = |sink| Ok((close(sink, into)?, ()));
-    let (replayed, ()) = replay_into(
-        source,
-        plan,
-        &Output {
-            open: &open,
-            finish: &finish,
-        },
-        progress,
-    )?;
+    let (replayed, _) = replay_to_file(source, plan, into, false, progress)?;
     Ok(replayed)
+}
+
+/// Like [`replay`]. If the database was built in place, `into` stays empty and the unnamed file is returned.
+pub(super) fn replay_to_file(
+    source: &RestoreSource<'_>,
+    plan: &Plan,
+    into: &File,
+    allows_in_place: bool,
+    progress: &dyn Observer,
+) -> Result<(Replayed, Option<File>), RestoreError> {
+    let output = Output {
+        open: &|| {
+            into.set_len(0)?;
+            Ok(into_file(Writer::new(PageSize::DEFAULT), into))
+        },
+        finish: &|sink| Ok((close(sink, into)?, None)),
+        in_place: if allows_in_place { Some(Some) } else { None },
+    };
+    replay_into(source, plan, &output, progress)
 }
 
 /// The destination of a replay.
@@ -108,6 +119,8 @@ pub(crate) struct Output<'a, K, T> {
     pub(crate) open: &'a dyn Fn() -> io::Result<K>,
     /// Completes the sink after its last row. Returns the number of bytes written, and the result.
     pub(crate) finish: &'a dyn Fn(K) -> io::Result<(u64, T)>,
+    /// Converts a database that was built in place to the result. With `None`, all rows go to the sink.
+    pub(crate) in_place: Option<fn(File) -> T>,
 }
 
 /// Verifies every object. If one is corrupt, the replay restarts without it.
@@ -161,6 +174,10 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
 
     let mut known = ReadSoFar::default();
     let mut evidence = Evidence::new(source.runtime, source.location, source.spool, &mut known);
+    if output.in_place.is_some() {
+        evidence.in_place_candidate = in_place::candidate(source.listing, plan);
+    }
+
     loop {
         // The volume may not have room for an abandoned attempt beside the next download.
         let sink = (output.open)().map_err(RestoreError::output)?;
@@ -205,7 +222,7 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
     Route { chain, lost }: Route,
     evidence: &mut Evidence<'_>,
     plan: &Plan,
-    mut sink: K,
+    sink: K,
     output: &Output<'_, K, T>,
     progress: &dyn Observer,
 ) -> Result<(Replayed, T), ReplayFailure> {
@@ -233,8 +250,16 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
     let selection = replay.select_rows(evidence.base(&chain.base, progress)?)?;
     let downloaded = evidence.take_base(&chain.base, progress)?;
     let base = downloaded.summary.clone();
-    let written = replay.write(downloaded, selection, &mut sink)?;
-    let (bytes, finished) = (output.finish)(sink).map_err(ReplayFailure::Output)?;
+    let Finished {
+        written,
+        bytes,
+        result,
+    } = match output.in_place {
+        Some(convert) if in_place::is_possible(&chain, &base, plan) => {
+            write_in_place(&replay, downloaded, convert)?
+        }
+        Some(_) | None => write_copy(&replay, downloaded, selection, sink, output)?,
+    };
 
     let times = written.boundary_times;
     let point = Point {
@@ -262,7 +287,61 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
         raft_index,
         bytes,
     };
-    Ok((replayed, finished))
+    Ok((replayed, result))
+}
+
+struct Finished<T> {
+    written: WrittenDatabase,
+    /// The size of the database.
+    bytes: u64,
+    result: T,
+}
+
+/// The temporary file of the base is freed while it is copied.
+fn write_copy<K: Sink<Error = DrainError<io::Error>>, T>(
+    replay: &ChainReplay<'_>,
+    base: Base,
+    selection: RowSelection,
+    mut sink: K,
+    output: &Output<'_, K, T>,
+) -> Result<Finished<T>, ReplayFailure> {
+    let written = replay.write(
+        ShrinkingFile::new(base.file)?,
+        base.summary.bytes_in_use,
+        selection,
+        &mut sink,
+    )?;
+    let (bytes, result) = (output.finish)(sink)?;
+
+    Ok(Finished {
+        written,
+        bytes,
+        result,
+    })
+}
+
+fn write_in_place<T>(
+    replay: &ChainReplay<'_>,
+    base: Base,
+    convert: fn(File) -> T,
+) -> Result<Finished<T>, ReplayFailure> {
+    let reader = Reader::open::<Infallible>(&base.file).map_err(io::Error::other)?;
+    let mut sink = into_file(Writer::extending(&reader), base.file.file());
+
+    let written = replay.write(
+        &base.file,
+        base.summary.bytes_in_use,
+        RowSelection::default(),
+        &mut sink,
+    )?;
+    let bytes = close(sink, base.file.file())?;
+
+    let result = convert(base.file.into_inner().keep()?);
+    Ok(Finished {
+        written,
+        bytes,
+        result,
+    })
 }
 
 /// Returns the raft index of the new database. [`druid_backup_core::raft_index`] explains why it is raised.

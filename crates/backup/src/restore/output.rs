@@ -4,14 +4,15 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-use druid_etcd_format::bolt::{PageSize, StreamingWriter};
+use druid_etcd_format::bolt::{StreamingWriter, Writer};
 
-/// Returns a sink that writes rows to `file`, which must be empty.
+/// Returns a sink that writes the pages of `writer` to `file`.
 pub(super) fn into_file(
+    writer: Writer,
     file: &File,
 ) -> StreamingWriter<impl FnMut(&mut Vec<u8>) -> io::Result<()> + use<'_>> {
-    let mut at = 2 * PageSize::DEFAULT.bytes();
-    StreamingWriter::new(PageSize::DEFAULT, move |pages: &mut Vec<u8>| {
+    let mut at = writer.offset();
+    StreamingWriter::new(writer, move |pages: &mut Vec<u8>| {
         file.write_all_at(pages, at)?;
         at += pages.len() as u64;
         pages.clear();
@@ -26,5 +27,8 @@ where
 {
     let finish = sink.finish()?;
     file.write_all_at(&finish.metas, 0)?;
+
+    // A copy of a member's database can have preallocated space after its last page.
+    file.set_len(finish.bytes)?;
     Ok(finish.bytes)
 }

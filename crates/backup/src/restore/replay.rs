@@ -26,7 +26,6 @@ use self::failure::SinkError;
 use super::base::Base;
 use super::progress::{ObservedFile, Observer, Progress};
 use super::read::Events;
-use super::shrinking_file::ShrinkingFile;
 use super::source::RestoreSource;
 
 /// Number of 256 KiB pieces buffered for replay. This bounds memory regardless of delta size.
@@ -65,18 +64,22 @@ impl ChainReplay<'_> {
         Ok(scan.finish(report.revision))
     }
 
-    /// Writes the database into an empty sink. The temporary file of the base is freed while it is copied.
+    /// Writes the database into an empty sink. Reads each bucket of the base once, which is `bytes_in_use` in total.
     pub(super) fn write(
         &self,
-        base: Base,
+        base: impl ReadAt<Error = io::Error>,
+        bytes_in_use: u64,
         selection: RowSelection,
         into: &mut impl Sink<Error = DrainError<io::Error>>,
     ) -> Result<WrittenDatabase, ReplayFailure> {
         let mut sink = SelectingSink::new(into, selection);
 
         self.progress
-            .start_stage("writing the database", Some(base.summary.bytes_in_use))?;
-        let mut replay = self.copy_base(&ShrinkingFile::new(base.file)?, &mut sink)?;
+            .start_stage("writing the database", Some(bytes_in_use))?;
+        let mut replay = self.copy_base(&base, &mut sink)?;
+
+        // The deltas may need the space of the temporary file.
+        drop(base);
         self.apply_deltas("applying delta snapshots", &mut replay, &mut sink)?;
 
         let boundary_times = replay.boundary_times();

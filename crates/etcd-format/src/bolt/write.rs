@@ -4,7 +4,7 @@
 use thiserror::Error;
 
 use super::grow::{Item, Pages, Tree, header, length};
-use super::read::RootRows;
+use super::read::{ReadAt, Reader, RootRows, Row};
 use super::{FORMAT, HEADER, IS_BUCKET, MAGIC, META, META_PAGE, NO_FREELIST, fnv1a};
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -55,16 +55,22 @@ pub trait Sink {
 
     /// Appends a row to the bucket. Keys must be in ascending order.
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Self::Error>;
+
+    /// Like [`Self::row`], for a row of the source database. See [`Writer::extending`].
+    fn unchanged_row(&mut self, row: &Row<'_>) -> Result<(), Self::Error> {
+        self.row(row.key, row.value)
+    }
 }
 
-/// Writes a database. The caller appends [`Self::out`] to the file, starting at page 2. [`Self::finish`] returns pages
-/// 0 and 1.
+/// Writes a database. The caller appends [`Self::out`] to the file, starting at [`Self::offset`]. [`Self::finish`]
+/// returns pages 0 and 1.
 #[derive(Debug)]
 pub struct Writer {
     size: usize,
     pages: Pages,
     buckets: RootRows,
     current: Option<(Vec<u8>, Tree)>,
+    extends_source: bool,
 }
 
 /// The final output that completes a database file.
@@ -82,6 +88,18 @@ impl Writer {
         Self::after(size.0, 2, RootRows::new())
     }
 
+    /// Creates a writer for a new database in the file of `source`, after its last page.
+    ///
+    /// [`Sink::unchanged_row`] refers to the existing leaf instead of copying the row, so the caller must pass either all
+    /// rows of a leaf or none. The branches are written anew, and the other old pages become free.
+    pub fn extending<S: ReadAt>(source: &Reader<S>) -> Self {
+        let (pages, _) = source.end();
+        Self {
+            extends_source: true,
+            ..Self::after(source.page_size(), pages, RootRows::new())
+        }
+    }
+
     /// Continues a database that has `next` pages and these buckets.
     pub(super) fn after(size: usize, next: u64, buckets: RootRows) -> Self {
         Self {
@@ -93,7 +111,13 @@ impl Writer {
             },
             buckets,
             current: None,
+            extends_source: false,
         }
+    }
+
+    /// Returns the file offset of the pending output.
+    pub fn offset(&self) -> u64 {
+        self.pages.next * self.size as u64 - self.pages.out.len() as u64
     }
 
     /// Returns the pending output. The caller must drain it completely.
@@ -147,6 +171,41 @@ impl Writer {
         into.resize(start + self.size, 0);
     }
 
+    fn add_row(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        existing_leaf: Option<u64>,
+    ) -> Result<(), WriteError> {
+        let Some((name, tree)) = &mut self.current else {
+            return Err(WriteError::NoBucket);
+        };
+        let bucket = || String::from_utf8_lossy(name).into_owned();
+        if key.is_empty() || key.len() > LONGEST_KEY {
+            return Err(WriteError::KeyLength {
+                bucket: bucket(),
+                length: key.len(),
+            });
+        }
+        if value.len() > LONGEST_VALUE {
+            return Err(WriteError::ValueLength {
+                bucket: bucket(),
+                length: value.len(),
+            });
+        }
+        if key <= tree.last.as_slice() {
+            return Err(WriteError::Order { bucket: bucket() });
+        }
+        tree.last.clear();
+        tree.last.extend_from_slice(key);
+
+        match existing_leaf {
+            Some(id) => tree.adopt(id, key, &mut self.pages),
+            None => tree.add(0, &Item::leaf(0, key, value), &mut self.pages),
+        }
+        Ok(())
+    }
+
     fn end_bucket(&mut self) {
         let Some((name, tree)) = self.current.take() else {
             return;
@@ -183,29 +242,12 @@ impl Sink for Writer {
     }
 
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), WriteError> {
-        let Some((name, tree)) = &mut self.current else {
-            return Err(WriteError::NoBucket);
-        };
-        let bucket = || String::from_utf8_lossy(name).into_owned();
-        if key.is_empty() || key.len() > LONGEST_KEY {
-            return Err(WriteError::KeyLength {
-                bucket: bucket(),
-                length: key.len(),
-            });
-        }
-        if value.len() > LONGEST_VALUE {
-            return Err(WriteError::ValueLength {
-                bucket: bucket(),
-                length: value.len(),
-            });
-        }
-        if key <= tree.last.as_slice() {
-            return Err(WriteError::Order { bucket: bucket() });
-        }
-        tree.last.clear();
-        tree.last.extend_from_slice(key);
-        tree.add(0, &Item::leaf(0, key, value), &mut self.pages);
-        Ok(())
+        self.add_row(key, value, None)
+    }
+
+    fn unchanged_row(&mut self, row: &Row<'_>) -> Result<(), WriteError> {
+        let existing_leaf = if self.extends_source { row.leaf } else { None };
+        self.add_row(row.key, row.value, existing_leaf)
     }
 }
 
@@ -229,12 +271,12 @@ pub struct StreamingWriter<F> {
 
 impl<F> StreamingWriter<F> {
     /// Creates a writer with batches of 1 MiB.
-    pub fn new<E>(size: PageSize, drain: F) -> Self
+    pub fn new<E>(writer: Writer, drain: F) -> Self
     where
         F: FnMut(&mut Vec<u8>) -> Result<(), E>,
     {
         Self {
-            writer: Writer::new(size),
+            writer,
             drain,
             at_least: 1 << 20,
         }
@@ -249,6 +291,16 @@ impl<F> StreamingWriter<F> {
         (self.drain)(self.writer.out())?;
         Ok(finish)
     }
+
+    fn drain_full_batch<E>(&mut self) -> Result<(), DrainError<E>>
+    where
+        F: FnMut(&mut Vec<u8>) -> Result<(), E>,
+    {
+        if self.writer.out().len() >= self.at_least {
+            (self.drain)(self.writer.out()).map_err(DrainError::Drain)?;
+        }
+        Ok(())
+    }
 }
 
 impl<E, F: FnMut(&mut Vec<u8>) -> Result<(), E>> Sink for StreamingWriter<F> {
@@ -260,9 +312,11 @@ impl<E, F: FnMut(&mut Vec<u8>) -> Result<(), E>> Sink for StreamingWriter<F> {
 
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), DrainError<E>> {
         self.writer.row(key, value)?;
-        if self.writer.out().len() >= self.at_least {
-            (self.drain)(self.writer.out()).map_err(DrainError::Drain)?;
-        }
-        Ok(())
+        self.drain_full_batch()
+    }
+
+    fn unchanged_row(&mut self, row: &Row<'_>) -> Result<(), DrainError<E>> {
+        self.writer.unchanged_row(row)?;
+        self.drain_full_batch()
     }
 }

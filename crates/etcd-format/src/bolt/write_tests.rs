@@ -17,7 +17,7 @@ fn size(bytes: usize) -> PageSize {
 
 fn write(rows: &Rows, page_size: PageSize) -> Vec<u8> {
     let mut body = Vec::new();
-    let mut writer = StreamingWriter::new(page_size, |out: &mut Vec<u8>| {
+    let mut writer = StreamingWriter::new(Writer::new(page_size), |out: &mut Vec<u8>| {
         body.append(out);
         Ok::<(), Infallible>(())
     });
@@ -183,7 +183,9 @@ fn input_invalid_for_bbolt_is_rejected() {
 
 #[test]
 fn output_error_aborts_the_write() {
-    let mut writer = StreamingWriter::new(PageSize::DEFAULT, |_: &mut Vec<u8>| Err("disk full"));
+    let mut writer = StreamingWriter::new(Writer::new(PageSize::DEFAULT), |_: &mut Vec<u8>| {
+        Err("disk full")
+    });
     writer.at_least = 1;
     writer.bucket(b"b").unwrap();
     writer.row(b"a", &[0; 4000]).unwrap();
@@ -213,6 +215,30 @@ proptest! {
     #[test]
     fn database_round_trips(rows in any_rows(), power in 0..7_u32) {
         prop_assert_eq!(read(&write(&rows, size(1024 << power))), rows);
+    }
+
+    #[test]
+    fn extended_database_has_the_unchanged_and_the_new_rows(mut rows in any_rows(), appends: bool) {
+        let mut file = write(&rows, size(1024));
+        let mut reader = Reader::open::<WriteError>(file.as_slice()).unwrap();
+        let mut writer = Writer::extending(&reader);
+        prop_assert_eq!(writer.offset(), file.len() as u64);
+
+        rows.pop_first();
+        for (name, bucket) in &mut rows {
+            writer.bucket(name).unwrap();
+            reader.rows(name, |row| writer.unchanged_row(&row)).unwrap();
+            if appends {
+                writer.row(&[0xFF; 40], b"new").unwrap();
+                bucket.insert(vec![0xFF; 40], b"new".to_vec());
+            }
+        }
+
+        let metas = writer.finish().metas;
+        prop_assert!(writer.out().len() <= (1 + 6 * rows.len()) * 1024);
+        file.append(writer.out());
+        file[..metas.len()].copy_from_slice(&metas);
+        prop_assert_eq!(rows_and_bytes_in_use(&file).0, rows);
     }
 }
 
