@@ -35,6 +35,9 @@ pub struct Args {
     /// Write Kubernetes-like objects in transactions, instead of random values. The keys are numbered from N.
     #[arg(long, value_name = "N", conflicts_with_all = ["keys", "value_size", "rate"])]
     objects_from: Option<u64>,
+    /// Replace every second object with ciphertext of the same size, as encryption at rest does.
+    #[arg(long, requires = "objects_from")]
+    half_encrypted: bool,
     /// Maximum writes per second; 0 is unlimited.
     #[arg(long, value_name = "N", default_value_t = 0)]
     rate: u64,
@@ -99,7 +102,12 @@ async fn write_all(args: &Args) -> Result<i64, BulkError> {
         let (client, next, args) = (client.clone(), next.clone(), args.clone());
         let random = SmallRng::seed_from_u64(args.seed << 16 | writer);
         match args.objects_from {
-            Some(first) => writers.spawn(write_objects(client, next, first..first + args.puts)),
+            Some(first) => writers.spawn(write_objects(
+                client,
+                next,
+                first..first + args.puts,
+                args.half_encrypted,
+            )),
             None => writers.spawn(write(client, next, args, random, began)),
         };
     }
@@ -114,6 +122,7 @@ async fn write_objects(
     client: Client,
     next: Arc<AtomicU64>,
     numbers: Range<u64>,
+    half_encrypted: bool,
 ) -> Result<i64, etcd::Error> {
     let mut revision = 0;
     loop {
@@ -123,7 +132,13 @@ async fn write_objects(
             return Ok(revision);
         }
         let mut random = SmallRng::seed_from_u64(first);
-        let pairs: Vec<_> = batch.map(|it| objects::object(it, &mut random)).collect();
+        let mut pairs: Vec<_> = batch.map(|it| objects::object(it, &mut random)).collect();
+        if half_encrypted {
+            for (_, value) in pairs.iter_mut().step_by(2) {
+                *value = objects::ciphertext(value.len(), &mut random);
+            }
+        }
+
         revision = client.txn_put(&pairs, DEADLINE).await?;
     }
 }

@@ -65,6 +65,13 @@ pub(super) fn object(number: u64, random: &mut SmallRng) -> (Vec<u8>, Vec<u8>) {
     (key.into_bytes(), value.into_bytes())
 }
 
+/// Returns what kube-apiserver stores for an encrypted object: the names of the provider and the key, and random bytes.
+pub(super) fn ciphertext(bytes: usize, random: &mut SmallRng) -> Vec<u8> {
+    let mut encrypted = vec![0; bytes];
+    random.fill_bytes(&mut encrypted);
+    [b"k8s:enc:aesgcm:v1:key1:".as_slice(), &encrypted].concat()
+}
+
 struct Fields<'a>(&'a mut SmallRng);
 
 impl Fields<'_> {
