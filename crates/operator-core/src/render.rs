@@ -61,8 +61,8 @@ pub use access::{role, role_binding, role_rules, service_account};
 pub(crate) use auth::JWT_VOLUME;
 pub use bootstrap::has_source_store;
 pub use check_job::with_member_resources;
-pub(crate) use compaction_job::compaction_job_beside;
 pub use compaction_job::{COMPACTION_COMPONENT, COMPACTION_CONTAINER, compaction_job};
+pub(crate) use compaction_job::{Compactor, compaction_job_beside};
 pub use config_map::{checksum, client_urls, config_map, file_checksum, peer_urls};
 pub use copy_job::{
     Bucket, COPY_CONTAINER, COPY_JOB, CopySpec, Wait, accepts_loss, copy_accepts_loss, copy_job,

@@ -101,7 +101,8 @@ pub struct Backup {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotCompaction {
-    /// Compute resources of the compaction Job. Default: requests of 600m CPU and 3Gi memory, at most the limits.
+    /// Compute resources of the compaction Job. Default: requests of 600m CPU and 256Mi memory, at most the limits.
+    /// With etcd-backup-restore as the sidecar, the memory request is 3Gi.
     pub resources: Option<ResourceRequirements>,
     /// Number of revisions since the last full snapshot that starts a compaction Job. Default: the operator's
     /// `controllers.compaction.eventsThreshold`.

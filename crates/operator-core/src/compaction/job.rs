@@ -1,11 +1,14 @@
 //! The Job that compacts the snapshots of an Etcd.
 
+use druid_sidecar_core::relay;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::coordination::v1::Lease;
 
+use crate::leases::renew_time;
 use crate::ops_task::TaskFailure;
 use crate::render::{
-    HostPaths, Images, Release, RenderInputs, Settings, Spec, compaction_job_beside,
+    Compactor, HostPaths, Images, Release, RenderInputs, Settings, Spec, compaction_job_beside,
 };
 
 /// Renders the Job with the sidecar image and the pod settings of the StatefulSet.
@@ -15,6 +18,7 @@ use crate::render::{
 pub fn job(
     spec: &Spec,
     set: &StatefulSet,
+    leases: &[Lease],
     settings: &Settings,
     host_paths: &HostPaths,
 ) -> Result<Job, TaskFailure> {
@@ -31,9 +35,24 @@ pub fn job(
         settings,
         host_paths: &host_paths.with_mounts_of(members.spec.as_ref()),
     };
-    let rendered = compaction_job_beside(&members, spec, &inputs);
+    let rendered = compaction_job_beside(&members, compactor(spec, leases), spec, &inputs);
     let rendered = rendered.map_err(|problems| TaskFailure::JobNotCreated(problems.to_string()))?;
     rendered.ok_or_else(|| TaskFailure::NoStore(spec.identity.name.clone()))
+}
+
+/// An image can have any name, but only druid's sidecar marks its member's Lease.
+fn compactor(spec: &Spec, leases: &[Lease]) -> Compactor {
+    let is_marked = |lease: &Lease| {
+        let annotations = lease.metadata.annotations.as_ref();
+        annotations.is_some_and(|annotations| relay::is_supported(annotations, renew_time(lease)))
+    };
+
+    let marked = leases.iter().filter(|lease| is_marked(lease)).count();
+    if marked >= usize::from(spec.replicas.max(1)) {
+        Compactor::Druid
+    } else {
+        Compactor::Unknown
+    }
 }
 
 fn sidecar_image(set: &StatefulSet) -> Option<String> {
@@ -85,7 +104,7 @@ mod tests {
             metrics_scrape_wait: GoDuration::seconds(5),
             ..Settings::default()
         };
-        let job = job(&spec(backup), &set(), &settings, &HostPaths::default());
+        let job = job(&spec(backup), &set(), &[], &settings, &HostPaths::default());
         job.map(|it| serde_json::to_value(it).unwrap())
     }
 
@@ -107,6 +126,30 @@ mod tests {
         let args = container["args"].as_array().unwrap();
         assert_eq!(args[0], "compact");
         assert!(args.contains(&json!("--metrics-scrape-wait-duration=5s")));
+    }
+
+    #[test]
+    fn memory_request_is_small_only_if_every_sidecar_is_druid() {
+        let renewed = "2026-01-01T00:00:00.000000Z";
+        let marked: Lease = serde_json::from_value(json!({
+            "metadata": { "annotations": { relay::PREFIX: renewed } },
+            "spec": { "renewTime": renewed },
+        }))
+        .unwrap();
+
+        for (third, expected) in [(marked.clone(), "256Mi"), (Lease::default(), "3Gi")] {
+            let leases = [marked.clone(), marked.clone(), third];
+            let job = job(
+                &spec(&store()),
+                &set(),
+                &leases,
+                &Settings::default(),
+                &HostPaths::default(),
+            );
+
+            let container = &json!(job.unwrap())["spec"]["template"]["spec"]["containers"][0];
+            assert_eq!(container["resources"]["requests"]["memory"], expected);
+        }
     }
 
     #[test]

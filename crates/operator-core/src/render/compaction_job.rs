@@ -1,9 +1,12 @@
 //! The Job that compacts the latest full snapshot and its delta snapshots into a new full snapshot.
 
+use druid_util::quantity::Quantity;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
-    Container, EmptyDirVolumeSource, PodSpec, PodTemplateSpec, Volume, VolumeMount,
+    Container, EmptyDirVolumeSource, PodSpec, PodTemplateSpec, ResourceRequirements, Volume,
+    VolumeMount,
 };
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 
 use super::inputs::RenderInputs;
 use super::job_pod::{can_hold_credentials, is_portable, job_pod, store_egress_labels};
@@ -22,16 +25,37 @@ pub const COMPACTION_COMPONENT: &str = "etcd-snapshot-compaction-job";
 const WORKSPACE: &str = "etcd-workspace-dir";
 const BUCKETS: &str = "host-storage";
 
-/// Renders the Job. Returns `None` without a backup store or snapshot Leases, and fails if the store's configuration is
-/// invalid.
+/// The program in the sidecar's image.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Compactor {
+    Druid,
+    /// The image may be etcd-backup-restore.
+    Unknown,
+}
+
+impl Compactor {
+    fn default_memory(self) -> Quantity {
+        match self {
+            // Enough for five million keys, which is more than twice the Kubernetes objects that fill the default quota.
+            Self::Druid => Quantity::binary(256 << 20),
+            // etcd-backup-restore replays the deltas in an embedded etcd.
+            Self::Unknown => Quantity::binary(3 << 30),
+        }
+    }
+}
+
+/// Renders the Job for any image. Returns `None` without a backup store or snapshot Leases, and fails if the store's
+/// configuration is invalid.
 pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<Job>, SpecErrors> {
     let pods = spec.pods.as_ref().map_err(Clone::clone)?;
-    compaction_job_beside(&pod_settings(spec, pods, inputs.settings), spec, inputs)
+    let members = pod_settings(spec, pods, inputs.settings);
+    compaction_job_beside(&members, Compactor::Unknown, spec, inputs)
 }
 
 /// Like [`compaction_job`], for the stored pod template of the members, which admission may have changed.
 pub(crate) fn compaction_job_beside(
     members: &PodTemplateSpec,
+    compactor: Compactor,
     spec: &Spec,
     inputs: &RenderInputs<'_>,
 ) -> Result<Option<Job>, SpecErrors> {
@@ -51,7 +75,7 @@ pub(crate) fn compaction_job_beside(
     let deadline = i64::try_from(seconds).unwrap_or(i64::MAX);
     let pod = PodSpec {
         active_deadline_seconds: Some(deadline),
-        containers: vec![container(spec, pods, store, inputs)],
+        containers: vec![container(spec, pods, store, compactor, inputs)],
         restart_policy: Some("Never".to_owned()),
         security_context: Some(security::of_pod(pods.user)),
         termination_grace_period_seconds: Some(60),
@@ -71,7 +95,13 @@ pub(crate) fn compaction_job_beside(
     }))
 }
 
-fn container(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>) -> Container {
+fn container(
+    spec: &Spec,
+    pods: &Pods,
+    store: &Store,
+    compactor: Compactor,
+    inputs: &RenderInputs<'_>,
+) -> Container {
     let mut mounts = vec![mount(WORKSPACE, "/var/etcd/data")];
     mounts.extend(store_mount(store, pods));
     let is_shared = |mount: &&VolumeMount| credential_volumes(pods).any(|it| it.name == mount.name);
@@ -91,7 +121,7 @@ fn container(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>)
         image: Some(sidecar::image(pods, inputs.live_images)),
         image_pull_policy: Some("IfNotPresent".to_owned()),
         name: COMPACTION_CONTAINER.to_owned(),
-        resources: Some(pods.compaction.resources.clone()),
+        resources: Some(with_default_requests(&pods.compaction.resources, compactor)),
         security_context: Some(security::of_container(pods.user)),
         volume_mounts: Some(mounts),
         ..Container::default()
@@ -100,6 +130,36 @@ fn container(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>)
         encryption.add_to(&mut container, Role::Target);
     }
     container
+}
+
+fn with_default_requests(
+    given: &ResourceRequirements,
+    compactor: Compactor,
+) -> ResourceRequirements {
+    let amount = |written: &Written| written.0.parse::<Quantity>().ok().map(Quantity::nanos);
+    let mut requests = given.requests.clone().unwrap_or_default();
+
+    for (name, default) in [
+        ("cpu", Quantity::milli(600)),
+        ("memory", compactor.default_memory()),
+    ] {
+        let request = requests
+            .entry(name.to_owned())
+            .or_insert_with(|| Written(default.to_string()));
+
+        // The API server rejects a request above its limit.
+        if let Some(limit) = given.limits.as_ref().and_then(|limits| limits.get(name))
+            && amount(limit) < amount(request)
+        {
+            request.clone_from(limit);
+        }
+    }
+
+    ResourceRequirements {
+        requests: Some(requests),
+        limits: given.limits.clone(),
+        claims: None,
+    }
 }
 
 fn arguments(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>) -> Vec<String> {

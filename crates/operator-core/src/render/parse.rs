@@ -445,33 +445,8 @@ fn garbage_collection(backup: &api::Backup, reader: &mut Reader) -> GarbageColle
 fn compaction(backup: &api::Backup, reader: &mut Reader) -> Compaction {
     let given = backup.snapshot_compaction.clone().unwrap_or_default();
     let field = "spec.backup.snapshotCompaction.resources";
-    let ResourceRequirements {
-        requests, limits, ..
-    } = resources(field, Some(&given.resources.unwrap_or_default()), reader);
-    let mut requests = requests.unwrap_or_default();
-    for (name, default) in [
-        ("cpu", Quantity::milli(600)),
-        ("memory", Quantity::binary(3 << 30)),
-    ] {
-        // The API server rejects a request above its limit.
-        let amount = |it: &Written| it.0.parse::<Quantity>().ok().map(Quantity::nanos);
-        let request = requests
-            .entry(name.to_owned())
-            .or_insert_with(|| Written(default.to_string()));
-        if let Some(limit) = limits
-            .iter()
-            .find_map(|it| it.get(name))
-            .filter(|it| amount(it) < amount(request))
-        {
-            request.clone_from(limit);
-        }
-    }
     Compaction {
-        resources: ResourceRequirements {
-            requests: Some(requests),
-            limits,
-            claims: None,
-        },
+        resources: resources(field, Some(&given.resources.unwrap_or_default()), reader),
         events_threshold: given.events_threshold,
         full_snapshot_threshold: given.trigger_full_snapshot_threshold,
     }

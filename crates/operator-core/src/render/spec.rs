@@ -308,6 +308,7 @@ pub enum GarbageCollection {
 /// The resource requests and thresholds of snapshot compaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compaction {
+    /// Without the default requests, which depend on the image.
     pub resources: ResourceRequirements,
     /// Overrides the operator's `eventsThreshold`.
     pub events_threshold: Option<i64>,

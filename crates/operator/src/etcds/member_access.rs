@@ -319,7 +319,10 @@ impl Cluster {
                 paths.add(name, &secret);
             }
         }
-        let job = compaction::job(&spec, &set, settings, &paths)?;
+
+        let leases = self.apis.leases(&self.key).await;
+        let leases = leases.map_err(|error| failed(&error))?;
+        let job = compaction::job(&spec, &set, &leases, settings, &paths)?;
 
         let members = set.spec.as_ref().and_then(|it| it.template.spec.as_ref());
         match reserve_for_job(&self.apis.client, &paths.with_mounts_of(members), &job).await {
