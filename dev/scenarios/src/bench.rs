@@ -1,11 +1,16 @@
 //! `cargo xtask bench`: benchmarks of a release build.
 
 pub(crate) mod backup;
+mod cpu_limit;
+mod data;
+mod etcd;
 pub(crate) mod fleet;
+mod measure;
 pub(crate) mod operator;
 mod process;
 mod simulated;
 pub(crate) mod upgrade;
+pub(crate) mod write_gaps;
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
@@ -13,7 +18,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::RangedU64ValueParser;
-use xtask::command::{CommandError, Profile, build_druid};
+use xtask::command::{Profile, build_druid};
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 #[derive(clap::Args)]
 struct DruidArg {
@@ -23,9 +30,9 @@ struct DruidArg {
 }
 
 impl DruidArg {
-    fn program(&self) -> Result<PathBuf, CommandError> {
+    fn program(&self) -> Result<PathBuf> {
         let named = self.druid.clone();
-        named.map_or_else(|| build_druid(Profile::Release), Ok)
+        Ok(named.map_or_else(|| build_druid(Profile::Release), Ok)?)
     }
 }
 

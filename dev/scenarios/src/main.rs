@@ -62,9 +62,13 @@ enum Bench {
     /// Measure the time and memory of backup, restore and snapshot compaction
     ///
     /// Compares druid with etcdctl and with a plain write, on Kubernetes-like data, with a Local store and an S3 server.
-    /// Also runs the workloads that etcd-backup-restore was measured with. Installs Debian's etcd-client and age if
-    /// they are missing. Takes about an hour and 45 GB of disk; `--mib 1024` takes ten minutes. Prints tables for BENCHMARKS.md.
+    /// Also runs the workloads that etcd-backup-restore was measured with. Builds etcdctl and etcdutl with Go, and installs
+    /// Debian's age. Takes about three hours and 50 GB of disk; `--mib 1024` takes half an hour. Prints tables for BENCHMARKS.md.
     Backup(bench::backup::Backup),
+    /// Measure the write gaps during a sidecar's snapshot, verification, hash and restore test
+    ///
+    /// Takes about five minutes. Prints a table for BENCHMARKS.md.
+    WriteGaps(bench::write_gaps::WriteGaps),
     /// Measure the operator's API writes, memory and latency with many Etcds
     ///
     /// Uses a real API server with simulated controllers, kubelets and members. Requires root, for a network namespace.
@@ -86,6 +90,9 @@ fn main() -> ExitCode {
         Task::Bench {
             what: Bench::Backup(options),
         } => bench::backup::run(&options),
+        Task::Bench {
+            what: Bench::WriteGaps(options),
+        } => bench::write_gaps::run(&options),
         Task::Bench {
             what: Bench::Operator(options),
         } => bench::operator::run(&options),

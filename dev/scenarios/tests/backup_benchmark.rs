@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 #[test]
-#[ignore = "slow: starts etcd on six restored directories, and installs etcdctl"]
+#[ignore = "slow: starts etcd on many restored directories, and builds etcdctl"]
 fn every_store_of_the_benchmark_restores_the_original_revision() {
     let scenarios = Path::new(env!("CARGO_BIN_EXE_scenarios"));
     let output = Command::new(scenarios)
@@ -24,4 +24,19 @@ fn every_store_of_the_benchmark_restores_the_original_revision() {
     ] {
         assert!(table.contains(row), "{row} is not in {table}");
     }
+}
+
+#[test]
+#[ignore = "slow: builds etcdctl"]
+fn write_gaps_are_measured_until_a_successful_restore_test() {
+    let scenarios = Path::new(env!("CARGO_BIN_EXE_scenarios"));
+    let output = Command::new(scenarios)
+        .args("bench write-gaps --mib 16 --druid".split(' '))
+        .arg(scenarios.with_file_name("druid"))
+        .output()
+        .unwrap();
+
+    assert!(output.status.success(), "{output:?}");
+    let table = String::from_utf8(output.stdout).unwrap();
+    assert!(table.contains("| Restore test |"), "{table}");
 }

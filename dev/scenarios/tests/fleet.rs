@@ -22,7 +22,7 @@ fn a_bad_image_stops_a_fleet_and_a_good_one_reaches_all_in_waves() {
     for row in [
         "Etcds affected and reverted | 1 |",
         "every Lease renewed once | 0 writes",
-        "upgrade all Etcds in waves of 1, 1, 2,",
+        "upgrade 4 Etcds in waves of 1, 1, 2,",
     ] {
         assert!(table.contains(row), "{row} is not in {table}");
     }

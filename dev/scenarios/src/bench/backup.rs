@@ -4,23 +4,19 @@
 //! [`churn`] and [`long_chain`] measure stores with a long history.
 
 mod churn;
-pub(super) mod etcd;
 mod long_chain;
-mod measure;
 mod peers;
 mod sidecar;
 
-use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
-use self::etcd::Etcd;
-use super::DruidArg;
+use super::data::Data;
+use super::etcd::{Etcd, build_tools};
 use super::process::Process;
+use super::{DruidArg, Result};
 use xtask::command;
-
-type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// Options of `cargo xtask bench backup`.
 #[derive(clap::Args)]
@@ -33,6 +29,12 @@ pub(crate) struct Backup {
         value_name = "N,..."
     )]
     mib: Vec<u64>,
+    /// Contents of those databases
+    #[arg(long, value_delimiter = ',', default_value = "json,half-encrypted")]
+    data: Vec<Data>,
+    /// Compare only the unencrypted Local store with etcdctl, and run no queries
+    #[arg(long)]
+    local_only: bool,
     /// Run only the comparison with etcdctl
     #[arg(long)]
     peers_only: bool,
@@ -42,7 +44,7 @@ pub(crate) struct Backup {
     /// Divide the data sizes by N for a quicker run
     #[arg(long, default_value_t = 1, value_name = "N")]
     divide: u64,
-    /// Directory for the backup stores and databases. Requires five times the largest database
+    /// Directory for the backup stores and databases. Requires six times the largest database
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Number of runs per measurement
@@ -58,6 +60,7 @@ struct Bench {
     dir: PathBuf,
     divide: u64,
     runs: usize,
+    local_only: bool,
 }
 
 /// Runs the benchmarks and prints Markdown tables.
@@ -65,6 +68,8 @@ pub(crate) fn run(options: &Backup) -> Result<ExitCode> {
     let parent = options.dir.clone().unwrap_or_else(std::env::temp_dir);
     let [_, (_, etcd)] = xtask::etcd::workspace_binaries()?;
     let druid = options.druid.program()?;
+    build_tools()?;
+
     let in_new_directory = |work: &dyn Fn(&Bench) -> Result<()>| {
         let scratch = tempfile::tempdir_in(&parent).map_err(|error| {
             format!("cannot create a directory in {}: {error}", parent.display())
@@ -75,11 +80,14 @@ pub(crate) fn run(options: &Backup) -> Result<ExitCode> {
             dir: std::path::absolute(scratch.path())?,
             divide: options.divide.max(1),
             runs: options.runs.max(1),
+            local_only: options.local_only,
         })
     };
     if !options.history_only {
         for mib in &options.mib {
-            in_new_directory(&|bench| peers::run(bench, (mib << 20) / bench.divide))?;
+            for &data in &options.data {
+                in_new_directory(&|bench| peers::run(bench, data, (mib << 20) / bench.divide))?;
+            }
         }
     }
     if !options.peers_only && !options.history_only {
@@ -117,6 +125,18 @@ impl Bench {
             .arg(&self.dir)
             .stderr(Stdio::null());
         Ok(Process::start(&mut capture)?)
+    }
+
+    /// Returns the command that compacts a store. Compaction adds a snapshot, so it works on a copy in an empty directory.
+    fn compact_copy(&self, store: &Path, copy: &Path) -> Result<Command> {
+        fs::create_dir(copy.join("v2"))?;
+        for file in snapshots(store) {
+            fs::hard_link(file.path(), copy.join("v2").join(file.file_name()))?;
+        }
+
+        let mut compact = self.druid("compact");
+        compact.arg(copy);
+        Ok(compact)
     }
 
     /// Runs `druid bulk` and returns its summary.

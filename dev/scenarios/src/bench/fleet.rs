@@ -1,6 +1,7 @@
 //! `cargo xtask bench fleet`: upgrades a fleet in waves, first with a broken image and then with a working one.
 #![expect(clippy::print_stdout, reason = "output of a developer command")]
 
+use std::num::NonZeroUsize;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -26,6 +27,9 @@ pub(crate) struct Fleet {
     /// Maximum number of concurrent upgrades
     #[arg(long, default_value_t = 20, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     at_a_time: u32,
+    /// End the benchmark once this many Etcds are upgraded. Default: all
+    #[arg(long, value_name = "N")]
+    upgrades: Option<NonZeroUsize>,
     /// How long to observe the idle operator
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     idle: u64,
@@ -199,10 +203,17 @@ impl Run<'_> {
             json!({ "metadata": { "annotations": { names::ACKNOWLEDGE_HALT: "1" } } });
         self.bench.etcds.patch(halted, &acknowledged).await?;
         let clusters = &self.bench.clusters;
-        self.until_all("upgraded", |number, it| {
-            it.upgrade_phase == StatusPhase::Succeeded.word() && clusters.get(number).runs(NEXT)
-        })
-        .await?;
+        let etcds = self.size().etcds;
+        let upgrades = self
+            .options
+            .upgrades
+            .map_or(etcds, |limit| limit.get().min(etcds));
+        self.bench
+            .etcds
+            .until(clusters, (upgrades, "upgraded"), |number, it| {
+                it.upgrade_phase == StatusPhase::Succeeded.word() && clusters.get(number).runs(NEXT)
+            })
+            .await?;
         let took = began.elapsed().as_secs();
         self.check_waves()?;
         let requests = self.bench.audit.take().await?;
@@ -211,8 +222,8 @@ impl Run<'_> {
         }
         let sizes = self.size().waves().map(|(_, it)| it.len().to_string());
         let (sizes, at_a_time) = (sizes.join(", "), self.options.at_a_time);
-        let work = format!("upgrade all Etcds in waves of {sizes}, {at_a_time} at a time");
-        let each = per_etcd(&requests, self.size().etcds);
+        let work = format!("upgrade {upgrades} Etcds in waves of {sizes}, {at_a_time} at a time");
+        let each = per_etcd(&requests, upgrades);
         self.row(&work, &format!("{took} s; {each}"));
         self.row("operator after the upgrade", &usage(operator));
         let work = format!(
@@ -229,7 +240,7 @@ impl Run<'_> {
         for (name, wave) in self.size().waves() {
             let restarts = wave.filter_map(|it| self.bench.clusters.get(it).restarts);
             let (firsts, lasts): (Vec<_>, Vec<_>) = restarts.unzip();
-            if firsts.into_iter().min() < ended {
+            if firsts.into_iter().any(|first| Some(first) < ended) {
                 let what = format!("wave {name} started before the previous wave finished");
                 return Err(FleetError::Broken(what));
             }

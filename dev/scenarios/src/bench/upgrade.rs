@@ -12,14 +12,11 @@ use druid_upgrade::WaitReason;
 use serde::Serialize;
 use xtask::{command, etcd};
 
-use super::DruidArg;
-use super::backup::etcd::Etcd;
+use super::data::{Data, restored_member};
+use super::etcd::build_tools;
+use super::measure::{Cost, seconds};
 use super::process::Process;
-
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
-
-/// The measured number of `druid bulk` objects in one MiB of a restored database.
-const OBJECTS_PER_MIB: u64 = 250;
+use super::{DruidArg, Result};
 
 /// Options of `cargo xtask bench upgrade`.
 #[derive(clap::Args)]
@@ -29,6 +26,9 @@ pub(crate) struct Upgrade {
     /// The data is generated once, and kept as a backup in target/bench.
     #[arg(long, value_name = "N")]
     mib: Option<u64>,
+    /// Content of the database
+    #[arg(long, default_value = "half-encrypted", requires = "mib")]
+    data: Data,
     /// State of the page cache before each direction. `cold` requires fincore, and ext4 or XFS
     #[arg(long, value_delimiter = ',', default_value = "warm,cold")]
     cache: Vec<Cache>,
@@ -133,8 +133,16 @@ pub(crate) fn run(options: &Upgrade) -> Result<ExitCode> {
     let dir = xtask::root().join("target/bench");
     let store = options
         .mib
-        .map(|mib| backup(&druid, &dir, mib))
+        .map(|mib| options.data.backup(&druid, mib))
         .transpose()?;
+    if let Some(store) = &store {
+        let took = etcdctl_snapshot(&druid, store, &dir)?;
+        println!(
+            "`etcdctl snapshot save` of an idle member takes {}",
+            seconds(took)
+        );
+    }
+
     let mut measured = Measured::default();
     let cores = std::thread::available_parallelism()?;
     let (members, runs) = (options.members, options.repetitions);
@@ -176,34 +184,16 @@ pub(crate) fn run(options: &Upgrade) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns a backup store with the data. A restore is faster than a fill, and gives every run the same database.
-fn backup(druid: &Path, dir: &Path, mib: u64) -> Result<PathBuf> {
-    let objects = mib * OBJECTS_PER_MIB;
-    let store = dir.join(format!("objects-{objects}"));
-    if !store.exists() {
-        eprintln!("generating {mib} MiB of data for {}", store.display());
-        fs::create_dir_all(dir)?;
-        let scratch = tempfile::tempdir_in(dir)?;
-        let [(_, oldest), _] = etcd::workspace_binaries()?;
-        let etcd = Etcd::start(&oldest, &scratch.path().join("data"))?;
-        let bulk = [
-            "bulk",
-            "--objects-from=0",
-            "--at-once=16",
-            "--endpoint",
-            &etcd.url,
-        ];
-        command::output(
-            Command::new(druid)
-                .args(bulk)
-                .arg(format!("--puts={objects}")),
-        )?;
-        let draft = scratch.path().join("store");
-        let snapshot = ["snapshot", "--once=full", "--endpoints", &etcd.url];
-        command::output(Command::new(druid).args(snapshot).arg(&draft))?;
-        fs::rename(draft, &store)?;
-    }
-    Ok(store)
+/// Measures the snapshot that the StatefulSet order lacks.
+fn etcdctl_snapshot(druid: &Path, store: &Path, directory: &Path) -> Result<Duration> {
+    build_tools()?;
+    let scratch = tempfile::tempdir_in(directory)?;
+    let member = restored_member(druid, store, &scratch.path().join("data"))?;
+
+    let mut save = member.etcdctl();
+    save.args(["snapshot", "save"])
+        .arg(scratch.path().join("snapshot.db"));
+    Ok(Cost::of(&mut save)?.took)
 }
 
 fn measure(rehearse: &mut Command, into: &Path, cache: Cache) -> Result<Vec<Sample>> {

@@ -7,17 +7,15 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use super::etcd::{Etcd, Status};
-use super::measure::{Cost, seconds, terminate, wait_until};
-use super::peers::BYTES_PER_OBJECT;
+use super::peers::{BUMP, BYTES_PER_OBJECT};
 use super::{Bench, Result, mb, size, snapshots};
+use crate::bench::etcd::{Etcd, Status};
+use crate::bench::measure::{Cost, seconds, terminate, wait_until};
 
 const LIVE_BYTES: u64 = 1 << 30;
 const REWRITES: u64 = 5;
-const BUMP: u64 = 1_000_000_000;
 
 pub(super) fn run(bench: &Bench) -> Result<()> {
-    xtask::debian::need("etcdctl version", "etcd-client")?;
     let store = bench.dir.join("store");
     let live = back_up(bench, &store)?;
     let (mut costs, mut restored) = (Vec::new(), 0);

@@ -12,10 +12,10 @@ use jiff::Timestamp;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use super::etcd::Etcd;
-use super::measure::{Cost, seconds};
 use super::sidecar::require_revision;
 use super::{Bench, Result, snapshots};
+use crate::bench::etcd::Etcd;
+use crate::bench::measure::{Cost, seconds};
 
 const DELTAS: [u64; 2] = [10_000, 100_000];
 /// The Unix time of revision 0. Each revision is one delta period later.

@@ -1,4 +1,4 @@
-//! Compares snapshots and restores of one database with etcdctl, and with a plain write of the same size.
+//! Compares snapshots and restores of one database with etcdctl and etcdutl, and with a plain write of the same size.
 //!
 //! The contenders take turns in each run, so a change in the machine's speed affects all of them. Every restored data
 //! directory must start in etcd, at the revision of the original.
@@ -11,15 +11,17 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::etcd::{Etcd, Status};
-use super::measure::{Cost, median, seconds, terminate, wait_until};
 use super::{Bench, Result, mb, size, snapshots};
+use crate::bench::data::Data;
+use crate::bench::etcd::{Etcd, Status, tool};
+use crate::bench::measure::{Cost, median, seconds, terminate, wait_until};
 use crate::s3::{self, BUCKET};
 
 /// The share of the database that the chain with deltas has in its full snapshot, in percent.
 const BASE_PERCENT: u64 = 80;
 /// An upper bound for the average growth of the database per object.
 pub(super) const BYTES_PER_OBJECT: u64 = 6000;
+pub(super) const BUMP: u64 = 1_000_000_000;
 
 /// A backup store of druid.
 #[derive(Clone)]
@@ -29,6 +31,8 @@ struct Store {
     args: Vec<String>,
     /// The directory with the store's objects.
     directory: PathBuf,
+    /// Whether a restore bumps the revision and omits the history, as that of a sidecar does.
+    bumps: bool,
 }
 
 /// The runs of one contender.
@@ -42,53 +46,69 @@ struct Row {
 
 struct Comparison<'a> {
     bench: &'a Bench,
+    content: Data,
     s3_credentials: PathBuf,
     etcdctl_file: PathBuf,
 }
 
-pub(super) fn run(bench: &Bench, bytes: u64) -> Result<()> {
-    xtask::debian::need("etcdctl version", "etcd-client")?;
+pub(super) fn run(bench: &Bench, content: Data, bytes: u64) -> Result<()> {
     let server = s3::Store::start(Ipv4Addr::LOCALHOST, &bench.dir)?;
     let local = |name, prefix| Store {
         name,
         args: vec![bench.dir.join(prefix).display().to_string()],
         directory: bench.dir.join(prefix),
+        bumps: false,
     };
     let remote = |name, prefix| Store {
         name,
         args: vec![format!("s3://{BUCKET}/{prefix}")],
         directory: server.bucket_directory().join(prefix),
+        bumps: false,
     };
     let mut encrypted = local("Local, encrypted", "encrypted");
     encrypted.args.push(format!(
         "--encryption-key={}",
         generate_key(&bench.dir)?.display()
     ));
-    let full = [local("Local", "full"), encrypted, remote("S3", "full")];
-    let chains = [
+    let mut full = vec![local("Local", "full"), encrypted, remote("S3", "full")];
+    let mut chains = vec![
         local("Local, with deltas", "chain"),
         remote("S3, with deltas", "chain"),
     ];
+    if bench.local_only {
+        full.truncate(1);
+        chains.truncate(1);
+    }
+
     let comparison = Comparison {
         bench,
+        content,
         s3_credentials: server.credentials()?,
         etcdctl_file: bench.dir.join("snapshot.db"),
     };
 
     let data = bench.dir.join("etcd");
     let etcd = Etcd::start(&bench.etcd, &data)?;
-    comparison.fill(&etcd, bytes, &chains)?;
+    comparison.fill(&etcd, bytes, &chains[0])?;
+    if let [local, remote] = &chains[..] {
+        comparison.copy_chain(local, remote)?;
+    }
     let original = etcd.status()?;
     let (disk, saves) = comparison.save(&etcd, original, &full)?;
     drop(etcd);
     fs::remove_dir_all(data)?;
-    let mut restores = comparison.restore(original, &[&full[..], &chains].concat())?;
-    let export = ["--namespace=team-1", "--export", "--show-secrets"];
-    restores.push(comparison.query("Export of a namespace", "objects", &export, &chains[0])?);
-    restores.push(comparison.query("Usage report", "usage", &[], &chains[0])?);
+
+    let bumped = Store {
+        name: "Local, with deltas and a bump",
+        bumps: true,
+        ..chains[0].clone()
+    };
+    let mut restores = comparison.restore(original, &[&full[..], &chains, &[bumped]].concat())?;
+    remove(&comparison.etcdctl_file)?;
+    restores.extend(comparison.other_work(&full[0], &chains[0])?);
 
     println!(
-        "\nDatabase of {}, {} compressed. The chain with {} deltas has {}. A plain write with fsync takes {}.\n",
+        "\n{content:?}: database of {}, {} compressed. The chain with {} deltas has {}. A plain write with fsync takes {}.\n",
         mb(original.bytes),
         mb(size(&full[0].directory)?),
         snapshots(&chains[0].directory).len() - 1,
@@ -96,24 +116,25 @@ pub(super) fn run(bench: &Bench, bytes: u64) -> Result<()> {
         seconds(disk),
     );
     println!(
-        "| Operation | Time | Ratio to etcdctl | Ratio to the write | Memory | Until etcd is healthy |"
+        "| Operation | Time | Ratio to the peer | CPU time | Memory | Until etcd is healthy |"
     );
     println!("|---|--:|--:|--:|--:|--:|");
-    print_rows(&saves, disk);
-    print_rows(&restores, disk);
+    print_rows(&saves);
+    print_rows(&restores);
     Ok(())
 }
 
 impl Comparison<'_> {
-    /// Fills etcd, and backs it up as a full snapshot and deltas in both stores.
-    fn fill(&self, etcd: &Etcd, bytes: u64, [local, remote]: &[Store; 2]) -> Result<()> {
+    /// Fills etcd, and backs it up as a full snapshot and deltas.
+    fn fill(&self, etcd: &Etcd, bytes: u64, local: &Store) -> Result<()> {
         let bench = self.bench;
         let mut objects = 0;
         let mut write = |count: u64| {
-            let flags = [
+            let mut flags = vec![
                 format!("--objects-from={objects}"),
                 format!("--puts={count}"),
             ];
+            flags.extend(self.content.flag().map(str::to_owned));
             objects += count;
             bench.bulk(etcd, &flags).map(drop)
         };
@@ -140,6 +161,11 @@ impl Comparison<'_> {
         grow_to(bytes, &mut write)?;
         terminate(&mut capture)?;
         Cost::of(bench.snapshot("delta", etcd).args(&local.args))?;
+        Ok(())
+    }
+
+    fn copy_chain(&self, local: &Store, remote: &Store) -> Result<()> {
+        let bench = self.bench;
         let mut copy = bench.druid("copy");
         copy.args([
             "--source-storage-provider=Local",
@@ -190,26 +216,35 @@ impl Comparison<'_> {
     }
 
     fn restore(&self, original: Status, stores: &[Store]) -> Result<Vec<Row>> {
-        let mut rows = rows("`etcdctl snapshot restore`", "Restore", stores);
+        let mut rows = rows("`etcdutl snapshot restore`", "Restore", stores);
         let data = self.bench.dir.join("restored");
         for run in 1..=self.bench.runs {
             eprintln!("restoring, run {run} of {}", self.bench.runs);
-            let mut etcdctl = Command::new("etcdctl");
-            etcdctl
+            let mut etcdutl = tool("etcdutl");
+            etcdutl
                 .args(["snapshot", "restore"])
                 .arg(&self.etcdctl_file);
             let druids = stores.iter().map(|store| {
                 let mut druid = self.bench.druid("restore");
                 druid.args(&store.args);
+                if !store.bumps {
+                    return (druid, original.revision);
+                }
+
                 druid
+                    .arg(format!("--bump-revision={BUMP}"))
+                    .arg("--mark-compacted");
+                (druid, original.revision + BUMP)
             });
-            for (row, mut command) in rows.iter_mut().zip([etcdctl].into_iter().chain(druids)) {
+            let contenders = [(etcdutl, original.revision)].into_iter().chain(druids);
+
+            for (row, (mut command, expected)) in rows.iter_mut().zip(contenders) {
                 let cost = self.measure(command.arg("--data-dir").arg(&data))?;
                 let restored = Instant::now();
                 let etcd = Etcd::start(&self.bench.etcd, &data)?;
                 row.until_healthy.push(cost.took + restored.elapsed());
                 row.costs.push(cost);
-                let (found, expected) = (etcd.status()?.revision, original.revision);
+                let found = etcd.status()?.revision;
                 if found != expected {
                     return Err(format!(
                         "{}: found revision {found}, expected {expected}",
@@ -222,6 +257,35 @@ impl Comparison<'_> {
             }
         }
         Ok(rows)
+    }
+
+    /// Measures the commands that read a store like a restore.
+    fn other_work(&self, full: &Store, chain: &Store) -> Result<Vec<Row>> {
+        let mut rows = vec![
+            self.query("Verification", "verify", &[], full)?,
+            self.compact(chain)?,
+        ];
+
+        // An export of encrypted objects would need their key.
+        if !self.bench.local_only && matches!(self.content, Data::Json) {
+            let export = ["--namespace=team-1", "--export", "--show-secrets"];
+            rows.push(self.query("Export of a namespace", "objects", &export, chain)?);
+            rows.push(self.query("Usage report", "usage", &[], chain)?);
+        }
+        Ok(rows)
+    }
+
+    fn compact(&self, store: &Store) -> Result<Row> {
+        let run = |_| {
+            let copy = tempfile::tempdir_in(&self.bench.dir)?;
+            self.measure(&mut self.bench.compact_copy(&store.directory, copy.path())?)
+        };
+
+        Ok(Row {
+            name: format!("Snapshot compaction, {}", store.name),
+            costs: (0..self.bench.runs).map(run).collect::<Result<_>>()?,
+            ..Row::default()
+        })
     }
 
     fn query(&self, title: &str, subcommand: &str, flags: &[&str], store: &Store) -> Result<Row> {
@@ -245,10 +309,10 @@ impl Comparison<'_> {
     }
 }
 
-/// Returns empty rows for etcdctl and for each store.
-fn rows(etcdctl: &str, operation: &str, stores: &[Store]) -> Vec<Row> {
+/// Returns empty rows for the peer and for each store.
+fn rows(peer: &str, operation: &str, stores: &[Store]) -> Vec<Row> {
     let druids = stores.iter().map(|it| format!("{operation}, {}", it.name));
-    let names = [etcdctl.to_owned()].into_iter().chain(druids);
+    let names = [peer.to_owned()].into_iter().chain(druids);
     names
         .map(|name| Row {
             name,
@@ -258,7 +322,7 @@ fn rows(etcdctl: &str, operation: &str, stores: &[Store]) -> Vec<Row> {
 }
 
 /// Prints the rows with their ratios to the first.
-fn print_rows(rows: &[Row], disk: Duration) {
+fn print_rows(rows: &[Row]) {
     let peer = rows
         .first()
         .map(|it| Cost::summarize(&it.costs))
@@ -266,11 +330,11 @@ fn print_rows(rows: &[Row], disk: Duration) {
     for row in rows {
         let cost = Cost::summarize(&row.costs);
         println!(
-            "| {} | {} | {:.2} | {:.1} | {} | {} |",
+            "| {} | {} | {:.2} | {} | {} | {} |",
             row.name,
             seconds(cost.took),
             cost.took.div_duration_f64(peer.took),
-            cost.took.div_duration_f64(disk),
+            seconds(cost.cpu),
             cost.memory(),
             median(row.until_healthy.iter().copied())
                 .map(seconds)

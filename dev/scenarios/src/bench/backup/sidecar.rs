@@ -2,18 +2,16 @@
 //! with the same workloads.
 #![expect(clippy::print_stdout, reason = "output of a developer command")]
 
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use testbed::cluster::ports;
 use xtask::command;
 
-use super::etcd::Etcd;
-use super::measure::{Cost, seconds, terminate, wait_until};
 use super::{Bench, Result, mb, size, snapshots};
-use crate::bench::process::Process;
+use crate::bench::etcd::Etcd;
+use crate::bench::measure::{Cost, seconds, terminate, wait_until};
 
 /// Write counts for the full snapshot and the delta snapshots.
 const BASE: u64 = 50_000;
@@ -86,14 +84,7 @@ fn restore_and_compact(bench: &Bench, store: &Path) -> Result<()> {
         Ok(verify)
     })?;
     row("Snapshot compaction", "At least 33.6 s", &|scratch| {
-        // Compaction adds a snapshot, so each run gets a copy of the store.
-        fs::create_dir(scratch.join("v2"))?;
-        for file in snapshots(store) {
-            fs::hard_link(file.path(), scratch.join("v2").join(file.file_name()))?;
-        }
-        let mut compact = bench.druid("compact");
-        compact.arg(scratch);
-        Ok(compact)
+        bench.compact_copy(store, scratch)
     })
 }
 
@@ -103,23 +94,8 @@ fn idle(bench: &Bench) -> Result<()> {
     let etcd = Etcd::start(&bench.etcd, &data)?;
     write(bench, &etcd, BASE, 0)?;
     let [port] = ports::free()?;
-    let mut server = bench.druid("server");
-    server
-        .env("HOME", &bench.dir)
-        .env("POD_NAME", "default")
-        .env("POD_NAMESPACE", "default")
-        .env_remove("KUBECONFIG")
-        .arg(format!("--server-port={port}"))
-        .arg(format!("--endpoints={}", etcd.url))
-        .arg(format!("--service-endpoints={}", etcd.url))
-        .args(["--insecure-transport=true", "--delta-snapshot-period=10s"])
-        .args(["--storage-provider=Local", "--store-container=idle"])
-        .args(["--store-prefix=etcd-main", "--data-dir"])
-        .arg(data)
-        .arg("--snapstore-temp-directory")
-        .arg(bench.dir.join("deltas"));
-    let mut server = Process::start(server.stdout(Stdio::null()).stderr(Stdio::null()))?;
-    let has_snapshot = || Ok(!snapshots(&bench.dir.join("idle/etcd-main")).is_empty());
+    let mut server = etcd.start_sidecar(&bench.druid, &data, &bench.dir, port)?;
+    let has_snapshot = || Ok(!snapshots(&bench.dir.join("backups/etcd-main")).is_empty());
     wait_until(
         "the sidecar has stored a full snapshot",
         Duration::from_mins(1),

@@ -13,6 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Cost {
     pub(super) took: Duration,
+    pub(super) cpu: Duration,
     /// The highest sample of `RssAnon`.
     pub(super) anonymous_kib: u64,
 }
@@ -24,8 +25,10 @@ impl Cost {
         let began = Instant::now();
         let mut child = Process::start(command.stdout(Stdio::null()).stderr(log.try_clone()?))?;
         let mut anonymous_kib = 0;
+        let mut cpu;
         let status = loop {
             anonymous_kib = anonymous_kib.max(child.kib("RssAnon"));
+            cpu = Duration::from_secs_f64(child.cpu_seconds());
             if let Some(status) = child.try_wait()? {
                 break status;
             }
@@ -35,6 +38,7 @@ impl Cost {
         if status.success() {
             return Ok(Self {
                 took,
+                cpu,
                 anonymous_kib,
             });
         }
@@ -44,10 +48,11 @@ impl Cost {
         Err(format!("`{}` ended with {status}: {text}", command::line(command)).into())
     }
 
-    /// Returns the median duration and the highest memory usage.
+    /// Returns the median durations and the highest memory usage.
     pub(super) fn summarize(runs: &[Self]) -> Self {
         Self {
             took: median(runs.iter().map(|it| it.took)).unwrap_or_default(),
+            cpu: median(runs.iter().map(|it| it.cpu)).unwrap_or_default(),
             anonymous_kib: runs.iter().map(|it| it.anonymous_kib).max().unwrap_or(0),
         }
     }
