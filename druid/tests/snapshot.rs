@@ -2,6 +2,7 @@
 
 mod etcdctl;
 pub(crate) mod failures;
+mod other_readers;
 mod output;
 
 use std::fs;

@@ -31,8 +31,8 @@ use compare::{ClusterArgs, ConnectError};
 ///
 /// Decompresses every snapshot of every timeline and verifies its checksum, every database page and every delta event.
 /// Checks that no revisions are missing, that overlapping snapshots agree, and that only one cluster writes to the
-/// store. Writes nothing to the store. Databases are decompressed into unnamed temporary files in --temp-dir, up to two
-/// at a time.
+/// store. Writes nothing to the store. Unnamed temporary files in --temp-dir hold the page structure of two databases
+/// at a time, and a complete database only while it is compared with another snapshot.
 ///
 /// With --endpoints, runs a restore test instead: restores the latest snapshots to --temp-dir, and compares the result
 /// with the running cluster at the same revision.
@@ -51,7 +51,7 @@ Examples:
 pub struct Args {
     #[command(flatten)]
     store: StoreSelection,
-    /// Directory with space for two uncompressed databases. Default: the system's temporary directory.
+    /// Directory for temporary files. Default: the system's temporary directory.
     #[arg(long, value_name = "DIR")]
     temp_dir: Option<PathBuf>,
     /// Verify only the snapshots that a restore would use.
