@@ -17,7 +17,6 @@ use druid_backup_core::replay::Plan;
 use druid_backup_core::restorable::{BaseChoice, Loss};
 use druid_backup_core::verification::{ScratchBudget, Verdict};
 use druid_common::files::scratch::{Scratch, Volume};
-use druid_common::files::writeback;
 use druid_etcd::Client;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
@@ -230,16 +229,10 @@ impl Verifier {
             },
             spool: &self.spool,
         };
-        let (into, meter) = (into.file(), Meter::new(Channel::Log));
-        let replay = || {
-            database::replay(
-                &source,
-                &Plan::without_members().compacted(None),
-                into,
-                &BesideEtcd(&meter),
-            )
-        };
-        let replayed = writeback::during(into, replay, RestoreError::output);
+
+        let plan = Plan::without_members().compacted(None);
+        let meter = Meter::new(Channel::Log);
+        let replayed = database::replay(&source, &plan, into.file(), &BesideEtcd(&meter));
         let replayed = replayed.map_err(|error| match error {
             RestoreError::Refused(refusal) => NoSnapshot::Damaged(BackupDamage::Refused(refusal)),
             RestoreError::Store(_) | RestoreError::Disk { .. } | RestoreError::Plan(_) => {

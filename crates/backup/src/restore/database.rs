@@ -105,7 +105,11 @@ pub(super) fn replay_to_file(
     let output = Output {
         open: &|| {
             into.set_len(0)?;
-            Ok(into_file(Writer::new(PageSize::DEFAULT), into))
+            Ok(into_file(
+                Writer::new(PageSize::DEFAULT),
+                into,
+                progress.volume(),
+            ))
         },
         finish: &|sink| Ok((close(sink, into)?, None)),
         in_place: if allows_in_place { Some(Some) } else { None },
@@ -326,7 +330,11 @@ fn write_in_place<T>(
     convert: fn(File) -> T,
 ) -> Result<Finished<T>, ReplayFailure> {
     let reader = Reader::open::<Infallible>(&base.file).map_err(io::Error::other)?;
-    let mut sink = into_file(Writer::extending(&reader), base.file.file());
+    let mut sink = into_file(
+        Writer::extending(&reader),
+        base.file.file(),
+        replay.progress.volume(),
+    );
 
     let written = replay.write(
         &base.file,

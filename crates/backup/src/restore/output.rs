@@ -4,16 +4,21 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
+use druid_common::files::scratch::{Volume, WritePacer};
 use druid_etcd_format::bolt::{StreamingWriter, Writer};
 
 /// Returns a sink that writes the pages of `writer` to `file`.
 pub(super) fn into_file(
     writer: Writer,
     file: &File,
+    volume: Volume,
 ) -> StreamingWriter<impl FnMut(&mut Vec<u8>) -> io::Result<()> + use<'_>> {
     let mut at = writer.offset();
+    let mut pacer = WritePacer::new(volume);
+
     StreamingWriter::new(writer, move |pages: &mut Vec<u8>| {
         file.write_all_at(pages, at)?;
+        pacer.after_write(file, pages.len())?;
         at += pages.len() as u64;
         pages.clear();
         Ok(())
@@ -31,4 +36,25 @@ where
     // A copy of a member's database can have preallocated space after its last page.
     file.set_len(finish.bytes)?;
     Ok(finish.bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use druid_etcd_format::bolt::{PageSize, Sink as _};
+
+    use super::*;
+
+    #[test]
+    fn writer_waits_for_syncs_only_beside_etcd() {
+        // This device accepts writes, and fails every sync.
+        let file = File::options().write(true).open("/dev/null").unwrap();
+
+        for (volume, expects_sync) in [(Volume::Idle, false), (Volume::SharedWithEtcd, true)] {
+            let mut sink = into_file(Writer::new(PageSize::DEFAULT), &file, volume);
+            sink.bucket(b"key").unwrap();
+
+            let written = (0..6).try_for_each(|key| sink.row(&[key], &vec![0; 1 << 20]));
+            assert_eq!(written.is_err(), expects_sync, "{volume:?}");
+        }
+    }
 }

@@ -19,7 +19,6 @@ use druid_backup_core::verification::{
 use druid_common::files::read_at::FileAt;
 use druid_common::files::scratch::{Scratch, Volume};
 use druid_common::files::volume::VolumeSpace;
-use druid_common::files::writeback;
 use druid_common::units;
 use druid_etcd::compare::{hash_at, hash_timeout};
 use druid_etcd::{Client, Error, Keys, Kind, RangeOptions};
@@ -195,8 +194,7 @@ impl Run<'_> {
         let scratch = &self.test.scratch;
         let of_disk = |error| Stop::unavailable(format!("{}: {error}", scratch.display()));
         let file = Scratch::new(scratch, Volume::SharedWithEtcd).map_err(of_disk)?;
-        let replayed =
-            writeback::during(file.file(), || self.replay(retained, file.file()), of_disk)?;
+        let replayed = self.replay(retained, file.file())?;
         self.details.full_snapshot = Some(replayed.chain.base.key.name.to_string());
         self.details.delta_snapshots = replayed.chain.deltas.len().try_into().ok();
         if let Some((key, why)) = replayed.corrupt.first_key_value() {

@@ -16,12 +16,40 @@ pub enum Volume {
     SharedWithEtcd,
 }
 
+/// Bounds the unsynced bytes of a file on etcd's volume.
+///
+/// The writer itself waits for each sync. With syncs on another thread, a writer that is faster than the disk would make
+/// each flush larger than the previous one.
+#[derive(Debug)]
+pub struct WritePacer {
+    volume: Volume,
+    unsynced: usize,
+}
+
+impl WritePacer {
+    pub fn new(volume: Volume) -> Self {
+        Self {
+            volume,
+            unsynced: 0,
+        }
+    }
+
+    pub fn after_write(&mut self, file: &File, bytes: usize) -> io::Result<()> {
+        self.unsynced += bytes;
+        if self.volume == Volume::SharedWithEtcd && self.unsynced >= SYNC_BYTES {
+            self.unsynced = 0;
+            file.sync_data()?;
+        }
+        Ok(())
+    }
+}
+
 /// An unnamed file. Dropping it can block.
 #[derive(Debug)]
 pub struct Scratch {
     file: File,
     volume: Volume,
-    unsynced: usize,
+    pacer: WritePacer,
 }
 
 impl Scratch {
@@ -29,7 +57,7 @@ impl Scratch {
         Ok(Self {
             file: tempfile::tempfile_in(directory)?,
             volume,
-            unsynced: 0,
+            pacer: WritePacer::new(volume),
         })
     }
 
@@ -39,12 +67,7 @@ impl Scratch {
 
     pub fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all(bytes)?;
-        self.unsynced += bytes.len();
-        if self.volume == Volume::SharedWithEtcd && self.unsynced >= SYNC_BYTES {
-            self.unsynced = 0;
-            self.file.sync_data()?;
-        }
-        Ok(())
+        self.pacer.after_write(&self.file, bytes.len())
     }
 
     /// Returns the file, which is then no longer truncated on drop.
