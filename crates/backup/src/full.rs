@@ -14,7 +14,7 @@ use druid_etcd::{Client, Error as EtcdError, Snapshot};
 use druid_etcd_format::Revision;
 use druid_etcd_format::snapshot_file::{SnapshotDamage, Trailer};
 use druid_sidecar_core::metrics::Failure;
-use druid_store::codec::{Packer, Packing};
+use druid_store::codec::{Packer, Packing, max_compressed_bytes};
 use druid_store::encrypted::upload_name;
 use druid_store::upload::Sink;
 use druid_store::{Store, StoreError};
@@ -174,9 +174,7 @@ async fn stream_to_store(
     let total = first.len() as u64 + stream.remaining();
     let allowance = read_allowance(total);
     let (until, timeout) = (until + allowance, request.timeout + allowance);
-    // Incompressible blocks grow by a few bytes.
-    let at_most = total + total / 1000 + 4096;
-    let (sink, mut body) = Sink::new(Some(at_most));
+    let (sink, mut body) = Sink::new(Some(max_compressed_bytes(total)));
     body.timeline = Some(request.timeline.record_digest());
     let (chunks, received) = mpsc::channel(BUFFERED_CHUNKS);
     let packing = (request.packing, request.threads);

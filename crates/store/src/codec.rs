@@ -2,9 +2,10 @@
 
 mod pack;
 mod parallel_gzip;
+mod segments;
 mod unpack;
 
-pub use pack::{Packer, Packing};
+pub use pack::{Packer, Packing, max_compressed_bytes};
 pub use unpack::{Limit, Unpack, unpack};
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use druid_backup_core::timeline::Timeline;
 use druid_common::files::read_at::FileAt;
 use druid_etcd_format::bolt::ReadAt as _;
 use druid_store::StoreError;
-use druid_store::codec::{Packer, Packing};
+use druid_store::codec::{Packer, Packing, max_compressed_bytes};
 use druid_store::encrypted::upload_name;
 use druid_store::location::Location;
 use druid_store::read::store_error;
@@ -48,8 +48,7 @@ pub fn store(
     let name = upload_name(location.store.as_ref(), name);
     let key = Key::new(&location.prefix, name).in_layout(timeline.layout());
     let bytes = database.size();
-    // Incompressible data grows slightly.
-    let (sink, mut body) = Sink::new(Some(bytes + bytes / 100 + (1 << 20)));
+    let (sink, mut body) = Sink::new(Some(max_compressed_bytes(bytes)));
     body.timeline = Some(timeline.record_digest());
     let mut upload = Upload::start(
         runtime,

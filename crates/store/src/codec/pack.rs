@@ -31,6 +31,13 @@ impl Packing {
     }
 }
 
+/// Returns an upper bound for the output of any [`Packing`], from which an upload derives the size of its parts.
+///
+/// Incompressible data grows by the framing: at worst two gzip members of 23 bytes each per 4 KiB.
+pub fn max_compressed_bytes(plain_bytes: u64) -> u64 {
+    plain_bytes + plain_bytes / 64 + 4096
+}
+
 /// A compressing writer. Without `finish`, the output is truncated, which every reader detects.
 pub enum Packer<W: Write> {
     Plain(W),

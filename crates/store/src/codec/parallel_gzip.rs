@@ -1,4 +1,4 @@
-//! Compresses blocks on several threads, each block into one gzip member.
+//! Compresses blocks on several threads, each [`Segment`] of a block into one gzip member.
 //!
 //! A gzip file is a series of members (RFC 1952, section 2.2), which `gzip` and Go's `compress/gzip` read as one stream.
 //! libdeflate cannot continue a member in a second call.
@@ -13,8 +13,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use libdeflater::{CompressionLvl, Compressor, crc32};
 
+use super::segments::{self, Method, Segment};
+
 /// libdeflate's fastest level that compresses. Its output is smaller than that of zlib-rs at level 2.
-const LEVEL: i32 = 1;
+const DEFLATE_LEVEL: i32 = 1;
+const STORE_LEVEL: i32 = 0;
 /// Smaller blocks compress worse.
 pub(super) const BLOCK_BYTES: usize = 256 << 10;
 /// Enough blocks to keep the threads busy while the producer waits for a CPU.
@@ -57,15 +60,14 @@ impl<W: Write> ParallelGzip<W> {
     pub(super) fn new(threads: usize, mut sink: W) -> io::Result<Self> {
         sink.write_all(&HEADER)?;
 
-        let level = CompressionLvl::new(LEVEL)
-            .map_err(|_| io::Error::other("libdeflate rejects the compression level"))?;
         let (jobs, queue) = sync_channel(MAX_IN_FLIGHT);
         let queue = Arc::new(Mutex::new(queue));
         for _ in 0..threads {
             let queue = Arc::clone(&queue);
+            let encoder = Encoder::new()?;
             std::thread::Builder::new()
                 .name("gzip".to_owned())
-                .spawn(move || run_jobs(&queue, level))?;
+                .spawn(move || run_jobs(&queue, encoder))?;
         }
 
         Ok(Self {
@@ -130,36 +132,78 @@ impl<W: Write> Write for ParallelGzip<W> {
     }
 }
 
-fn run_jobs(queue: &Mutex<Receiver<Job>>, level: CompressionLvl) {
-    let mut compressor = Compressor::new(level);
+fn run_jobs(queue: &Mutex<Receiver<Job>>, mut encoder: Encoder) {
     loop {
         let next = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
         let Ok(job) = next else { return };
 
-        let compressed = compress(&mut compressor, job.block, job.is_last);
+        let compressed = encoder.compress(job.block, job.is_last);
         // Sending fails only if the writer has been dropped.
         let _ = job.result.send(compressed);
     }
 }
 
-/// Produces the data and the trailer of a member, followed by the header of the next member.
-fn compress(compressor: &mut Compressor, mut block: Block, is_last: bool) -> io::Result<Block> {
-    let Block { plain, compressed } = &mut block;
+/// A compressor for each [`Method`], because libdeflate cannot change the level of a compressor.
+struct Encoder {
+    deflate: Compressor,
+    store: Compressor,
+}
 
-    compressed.resize(compressor.deflate_compress_bound(plain.len()), 0);
-    let length = compressor
-        .deflate_compress(plain, compressed)
-        .map_err(io::Error::other)?;
-    compressed.truncate(length);
-
-    let plain_length = u32::try_from(plain.len()).map_err(io::Error::other)?;
-    compressed.extend(crc32(plain).to_le_bytes());
-    compressed.extend(plain_length.to_le_bytes());
-
-    if !is_last {
-        compressed.extend(HEADER);
+impl Encoder {
+    fn new() -> io::Result<Self> {
+        let compressor = |level| {
+            CompressionLvl::new(level)
+                .map(Compressor::new)
+                .map_err(|_| io::Error::other("libdeflate rejects the compression level"))
+        };
+        Ok(Self {
+            deflate: compressor(DEFLATE_LEVEL)?,
+            store: compressor(STORE_LEVEL)?,
+        })
     }
-    Ok(block)
+
+    /// Produces one member per segment, each followed by the header of the next member.
+    fn compress(&mut self, mut block: Block, is_last: bool) -> io::Result<Block> {
+        let Block { plain, compressed } = &mut block;
+        compressed.clear();
+
+        let mut start = 0;
+        for Segment { method, length } in segments::split(plain) {
+            self.append_member(method, &plain[start..start + length], compressed)?;
+            start += length;
+
+            let ends_file = is_last && start == plain.len();
+            if !ends_file {
+                compressed.extend(HEADER);
+            }
+        }
+        Ok(block)
+    }
+
+    /// Appends the data and the trailer of a member.
+    fn append_member(
+        &mut self,
+        method: Method,
+        plain: &[u8],
+        output: &mut Vec<u8>,
+    ) -> io::Result<()> {
+        let compressor = match method {
+            Method::Deflate => &mut self.deflate,
+            Method::Store => &mut self.store,
+        };
+
+        let start = output.len();
+        output.resize(start + compressor.deflate_compress_bound(plain.len()), 0);
+        let length = compressor
+            .deflate_compress(plain, &mut output[start..])
+            .map_err(io::Error::other)?;
+        output.truncate(start + length);
+
+        let plain_length = u32::try_from(plain.len()).map_err(io::Error::other)?;
+        output.extend(crc32(plain).to_le_bytes());
+        output.extend(plain_length.to_le_bytes());
+        Ok(())
+    }
 }
 
 fn thread_ended() -> io::Error {

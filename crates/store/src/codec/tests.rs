@@ -4,6 +4,8 @@ use std::io::{Read, Write};
 
 use druid_backup_core::codec::Codec;
 use proptest::prelude::*;
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
 
 use super::parallel_gzip::BLOCK_BYTES;
 use super::*;
@@ -110,6 +112,35 @@ fn parallel_gzip_round_trips_at_block_boundaries() {
         let plain: Vec<u8> = (0..251).cycle().take(length).collect();
         let compressed = packed(Packing::Gzip, 2, &plain);
         assert!(read(Codec::Gzip, &compressed) == Ok(plain), "{length}");
+    }
+}
+
+/// Random bytes in which every ninth window starts like text need the most gzip members, and none of them compresses.
+#[test]
+fn worst_mix_of_segments_round_trips_within_the_size_bound() {
+    for length in [4096, 4608, BLOCK_BYTES, 8 * BLOCK_BYTES + 5000] {
+        let mut plain = vec![0; length];
+        rand::RngCore::fill_bytes(&mut SmallRng::seed_from_u64(1), &mut plain);
+        for byte in plain
+            .chunks_mut(512)
+            .skip(8)
+            .step_by(9)
+            .flat_map(|window| window.iter_mut().take(64))
+        {
+            *byte %= 45;
+        }
+
+        for (packing, threads) in [(Packing::Gzip, 2), (Packing::Gzip, 0), (Packing::Zlib, 0)] {
+            let compressed = packed(packing, threads, &plain);
+            assert!(
+                compressed.len() as u64 <= max_compressed_bytes(length as u64),
+                "{packing:?}, {length}"
+            );
+            assert!(
+                read(packing.codec(), &compressed).unwrap() == plain,
+                "{packing:?}, {length}"
+            );
+        }
     }
 }
 
