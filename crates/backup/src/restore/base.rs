@@ -21,7 +21,7 @@ use druid_store::read::ObjectReader;
 use druid_util::sha256::Sha256;
 use tokio::runtime::Handle;
 
-use super::hasher::Hasher;
+use super::pipeline::{self, Pipeline};
 use super::progress::{ObservedFile, Observer, Progress};
 use super::read::{self, LIMIT, PIECE, ReadError};
 
@@ -89,7 +89,7 @@ impl BaseDownload<'_> {
 
     fn complete_into(&self, mut scratch: Scratch) -> Result<Base, ReadError> {
         let snapshot = self.open(self.stored())?;
-        let digested = self.decompress(snapshot, |piece| scratch.append(piece))?;
+        let digested = self.download(snapshot, |piece| scratch.append(piece))?;
 
         let file = FileAt::new(scratch).map_err(ReadError::Spool)?;
         self.verify_pages(file, digested)
@@ -99,7 +99,7 @@ impl BaseDownload<'_> {
         let mut scratch = self.scratch()?;
         let snapshot = self.open(stored)?;
         let mut writer = OutlineWriter::new(&snapshot.head).map_err(SnapshotDamage::from)?;
-        let digested = self.decompress(snapshot, |piece| scratch.append(&writer.feed(piece)))?;
+        let digested = self.download(snapshot, |piece| scratch.append(&writer.feed(piece)))?;
 
         let file = FileAt::new(scratch).map_err(ReadError::Spool)?;
         self.verify_pages(writer.finish(file), digested)
@@ -133,14 +133,22 @@ impl BaseDownload<'_> {
         Ok(OpenSnapshot { head, rest })
     }
 
-    /// Passes each piece to `store`, and verifies the checksum.
+    /// Passes each piece to `write`, and verifies the checksum.
+    fn download(
+        &self,
+        snapshot: OpenSnapshot<impl Read>,
+        write: impl FnMut(&[u8]) -> io::Result<()> + Send,
+    ) -> Result<Digested, ReadError> {
+        let trailer = pipeline::run(|pipeline| self.decompress(snapshot, &pipeline), write)?;
+        Ok(trailer.finish()?)
+    }
+
     fn decompress(
         &self,
         OpenSnapshot { head, mut rest }: OpenSnapshot<impl Read>,
-        mut store: impl FnMut(&[u8]) -> io::Result<()>,
-    ) -> Result<Digested, ReadError> {
+        pipeline: &Pipeline,
+    ) -> Result<(), ReadError> {
         let extent = Extent::of(&head)?;
-        let hasher = Hasher::start().map_err(ReadError::Spool)?;
 
         let mut piece = head;
         let mut decompressed_bytes = 0;
@@ -148,19 +156,16 @@ impl BaseDownload<'_> {
         while !piece.is_empty() {
             decompressed_bytes += piece.len() as u64;
             extent.admit(decompressed_bytes)?;
-            store(&piece).map_err(ReadError::Spool)?;
-            hasher.feed(piece).map_err(ReadError::Spool)?;
+            pipeline.feed(piece)?;
 
             self.progress
                 .advance(rest.taken() - reported_bytes)
                 .map_err(ReadError::Spool)?;
             reported_bytes = rest.taken();
 
-            piece = next_piece(&mut rest, hasher.buffer(PIECE))?;
+            piece = next_piece(&mut rest, pipeline.buffer())?;
         }
-
-        let trailer = hasher.finish().map_err(ReadError::Spool)?;
-        Ok(trailer.finish()?)
+        Ok(())
     }
 
     /// Verifies every page, and that the database reaches the revision in the object's name.
