@@ -1,7 +1,7 @@
 //! Decides whether a restore builds the new database in the downloaded file of its base, which saves writing the rows again.
 //!
 //! The replay is the same either way. In place, the leaves of bucket `key` stay where they are, so no row can be omitted,
-//! and the database is not defragmented.
+//! and the database is not defragmented. The new branch pages make it up to about 1% larger than the snapshot.
 
 use druid_etcd_format::snapshot_file::SnapshotSummary;
 
@@ -25,7 +25,7 @@ pub fn candidate<'a>(listing: &'a Listing, plan: &Plan) -> Option<&'a Object> {
 }
 
 pub fn is_possible(chain: &Chain, base: &SnapshotSummary, plan: &Plan) -> bool {
-    // An earlier revision omits rows. A later one adds rows, and the file could then outgrow the cluster's quota.
+    // An earlier revision omits rows. A later one adds rows, which may need the space that a rewrite frees.
     let ends_at_base = chain.to.get() == base.revision;
     let is_dense = base.history_bytes >= base.bytes / 100 * MIN_FILL_PERCENT;
 

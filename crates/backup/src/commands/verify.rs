@@ -51,7 +51,8 @@ Examples:
 pub struct Args {
     #[command(flatten)]
     store: StoreSelection,
-    /// Directory for temporary files. Default: the system's temporary directory.
+    /// Directory with space for one uncompressed database, or two if its values are very small.
+    /// Default: the system's temporary directory.
     #[arg(long, value_name = "DIR")]
     temp_dir: Option<PathBuf>,
     /// Verify only the snapshots that a restore would use.

@@ -102,6 +102,7 @@ pub(super) fn replay_to_file(
     allows_in_place: bool,
     progress: &dyn Observer,
 ) -> Result<(Replayed, Option<File>), RestoreError> {
+    let return_file: fn(File) -> Option<File> = Some;
     let output = Output {
         open: &|| {
             into.set_len(0)?;
@@ -112,7 +113,7 @@ pub(super) fn replay_to_file(
             ))
         },
         finish: &|sink| Ok((close(sink, into)?, None)),
-        in_place: if allows_in_place { Some(Some) } else { None },
+        in_place: allows_in_place.then_some(return_file),
     };
     replay_into(source, plan, &output, progress)
 }
