@@ -13,6 +13,7 @@ const FLUSH_INTERVAL: Duration = Duration::from_millis(200);
 /// Runs `write` while another thread flushes `file` periodically. The caller must still sync the file afterwards.
 ///
 /// Linux reports a write error to only one sync call, so a failed flush is returned as an error, through `on_failure`.
+/// That error takes precedence, because `write` may have read back the lost pages and taken them for corrupt input.
 pub fn during<T, E>(
     file: &File,
     write: impl FnOnce() -> Result<T, E>,
@@ -30,7 +31,8 @@ pub fn during<T, E>(
         drop(writing);
         let died = |_| Err(io::Error::other("the flush thread terminated unexpectedly"));
         let flushed = flusher.join().unwrap_or_else(died);
-        written.and_then(|it| flushed.map(|()| it).map_err(on_failure))
+        flushed.map_err(on_failure)?;
+        written
     })
 }
 
@@ -41,17 +43,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_flush_fails_a_successful_write() {
+    fn failed_flush_is_reported_whatever_the_write_returns() {
         // A pipe cannot be synced.
         let (_reader, writer) = io::pipe().unwrap();
         let pipe = File::from(OwnedFd::from(writer));
-        let slow_write = || {
-            std::thread::sleep(10 * FLUSH_INTERVAL);
-            Ok(())
-        };
-        assert_eq!(
-            during(&pipe, slow_write, |it| it.kind()),
-            Err(io::ErrorKind::InvalidInput)
-        );
+
+        for result in [Ok(()), Err(io::ErrorKind::InvalidData)] {
+            let slow_write = || {
+                std::thread::sleep(10 * FLUSH_INTERVAL);
+                result
+            };
+            assert_eq!(
+                during(&pipe, slow_write, |error| error.kind()),
+                Err(io::ErrorKind::InvalidInput)
+            );
+        }
     }
 }
