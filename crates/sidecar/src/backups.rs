@@ -2,6 +2,7 @@
 
 use druid_backup::restore::fingerprint::fingerprint_at;
 use druid_backup::restore::fork::ForkLimits;
+use druid_backup::restore::progress::Unobserved;
 use druid_backup::restore::read::ReadError;
 use druid_backup_core::history::History;
 use druid_backup_core::listing::{Listing, Object};
@@ -124,7 +125,14 @@ impl StoreBackups {
             );
         }
         let read = |object: &Object, at| {
-            match fingerprint_at(runtime, &self.location, object, Some(at), spool) {
+            match fingerprint_at(
+                runtime,
+                &self.location,
+                object,
+                Some(at),
+                spool,
+                &Unobserved,
+            ) {
                 Err(ReadError::Store(error))
                     if error.key_error().is_none() && !error.is_archived() =>
                 {

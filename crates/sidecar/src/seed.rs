@@ -18,6 +18,7 @@ use std::sync::Arc;
 use druid_backup::meter::{Channel, Meter};
 use druid_backup::restore::fingerprint::fingerprint_at;
 use druid_backup::restore::fork::{self, Fork, ForkError};
+use druid_backup::restore::progress::Unobserved;
 use druid_backup::restore::read::ReadError;
 use druid_backup::restore::source::RestoreSource;
 use druid_backup_core::history::Fingerprint;
@@ -245,7 +246,14 @@ fn stored_fingerprint(
 ) -> Result<Option<Fingerprint>, SeedError> {
     create_private_dir(&store.spool)?;
 
-    match fingerprint_at(runtime, &store.location, object, revision, &store.spool) {
+    match fingerprint_at(
+        runtime,
+        &store.location,
+        object,
+        revision,
+        &store.spool,
+        &Unobserved,
+    ) {
         Err(ReadError::Damaged(_)) => Ok(None),
         Err(ReadError::Store(error)) if error.is_archived() => Ok(None),
         // The first encrypted full snapshot can have the same revision.

@@ -11,7 +11,7 @@ use druid_store::location::Location;
 use tokio::runtime::Handle;
 
 use super::base::BaseDownload;
-use super::progress::{BesideEtcd, Unobserved};
+use super::progress::Observer;
 use super::read::{self, ReadError};
 
 /// Verifies an object and returns the fingerprint of revision `at`, by default its last revision. Returns `None` if the
@@ -22,6 +22,7 @@ pub fn fingerprint_at(
     object: &Object,
     at: Option<Revision>,
     directory: &Path,
+    progress: &dyn Observer,
 ) -> Result<Option<Fingerprint>, ReadError> {
     if object.key.name.kind() == Kind::Full {
         let download = BaseDownload {
@@ -29,7 +30,7 @@ pub fn fingerprint_at(
             location,
             object,
             directory,
-            progress: &BesideEtcd(&Unobserved),
+            progress,
         };
         let base = download.complete()?;
         return history::of_database(Database::of(&base.file), at.unwrap_or(base.holds))

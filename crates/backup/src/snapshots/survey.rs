@@ -374,7 +374,14 @@ impl Surveyor {
             &self.location,
             &probe.object,
             move |runtime, location, object| {
-                fingerprint_at(runtime, location, object, at, &directory)
+                fingerprint_at(
+                    runtime,
+                    location,
+                    object,
+                    at,
+                    &directory,
+                    &BesideEtcd(&Unobserved),
+                )
             },
         );
         let stored = stored.await?.flatten();
