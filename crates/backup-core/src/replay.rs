@@ -318,7 +318,7 @@ fn copy_history<S: ReadAt, K: Sink>(
         leases.record_put(record.key, record.lease, None);
         copied.last_revision = copied.last_revision.max(revision);
         copied.rows += 1;
-        sink.unchanged_row(row).map_err(CopyError::Write)
+        sink.row(row.key, row.value).map_err(CopyError::Write)
     })?;
 
     // A rewound base lacks the leases that were revoked after the target, so those need new records. In any other base, a

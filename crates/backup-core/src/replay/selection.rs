@@ -9,7 +9,7 @@
 use std::convert::Infallible;
 
 use druid_etcd_format::Revision;
-use druid_etcd_format::bolt::{Row, Sink};
+use druid_etcd_format::bolt::Sink;
 use druid_etcd_format::mvcc::{KeyValue, RowKey, bucket};
 use druid_etcd_format::offline_hash::LiveRows;
 
@@ -161,17 +161,6 @@ impl<'a, K> SelectingSink<'a, K> {
     pub fn kept(&self) -> u64 {
         self.kept
     }
-
-    /// Advances to the next row, and returns whether it is kept.
-    fn select(&mut self, key: &[u8]) -> bool {
-        let Some(row) = self.cursor.advance(key) else {
-            return true;
-        };
-
-        let is_kept = self.selection.keeps(&row);
-        self.kept += u64::from(is_kept);
-        is_kept
-    }
 }
 
 impl<K: Sink> Sink for SelectingSink<'_, K> {
@@ -183,16 +172,13 @@ impl<K: Sink> Sink for SelectingSink<'_, K> {
     }
 
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), K::Error> {
-        if self.select(key) {
-            self.inner.row(key, value)?;
+        if let Some(row) = self.cursor.advance(key) {
+            if !self.selection.keeps(&row) {
+                return Ok(());
+            }
+            self.kept += 1;
         }
-        Ok(())
-    }
 
-    fn unchanged_row(&mut self, row: &Row<'_>) -> Result<(), K::Error> {
-        if self.select(row.key) {
-            self.inner.unchanged_row(row)?;
-        }
-        Ok(())
+        self.inner.row(key, value)
     }
 }

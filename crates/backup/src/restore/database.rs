@@ -15,10 +15,12 @@ use druid_backup_core::names::Key;
 use druid_backup_core::origin::Origin;
 use druid_backup_core::point::{Point, TimeWarning};
 use druid_backup_core::raft_index::{StartInputs, highest_start, recorded_start};
-use druid_backup_core::replay::{Plan, ReplayReport, RowSelection, in_place};
+use druid_backup_core::replay::in_place::{self, WithoutHistory};
+use druid_backup_core::replay::{Plan, ReplayReport, RowSelection};
 use druid_backup_core::restorable::{Read, ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route};
 use druid_common::clock;
 use druid_etcd_format::bolt::{DrainError, PageSize, Reader, Sink, Writer};
+use druid_etcd_format::mvcc::bucket;
 use druid_etcd_format::snapshot_file::{Database, SnapshotSummary};
 use druid_store::{ErrorKind, StoreError};
 use thiserror::Error;
@@ -58,6 +60,16 @@ pub struct Replayed {
     pub raft_index: u64,
     /// Size of the new database.
     pub bytes: u64,
+}
+
+impl Replayed {
+    /// Without events, a larger size is due to the free pages that a restore in place keeps.
+    pub fn bytes_added_by_deltas(&self) -> u64 {
+        if self.report.events == 0 {
+            return 0;
+        }
+        self.bytes.saturating_sub(self.base.bytes_in_use)
+    }
 }
 
 #[derive(Debug, Error)]
@@ -330,18 +342,16 @@ fn write_in_place<T>(
     base: Base,
     convert: fn(File) -> T,
 ) -> Result<Finished<T>, ReplayFailure> {
-    let reader = Reader::open::<Infallible>(&base.file).map_err(io::Error::other)?;
-    let mut sink = into_file(
-        Writer::extending(&reader),
-        base.file.file(),
-        replay.progress.volume(),
-    );
+    let writer = Reader::open::<Infallible>(&base.file)
+        .and_then(|mut reader| Writer::extending(&mut reader, bucket::KEY))
+        .map_err(io::Error::other)?;
+    let mut sink = into_file(writer, base.file.file(), replay.progress.volume());
 
     let written = replay.write(
         &base.file,
         base.summary.bytes_in_use,
         RowSelection::default(),
-        &mut sink,
+        &mut WithoutHistory::new(&mut sink),
     )?;
     let bytes = close(sink, base.file.file())?;
 

@@ -20,12 +20,7 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    /// Writes a node unless the file already has it, and returns its ID.
     fn append(&mut self, node: &Node) -> u64 {
-        if let Some(id) = node.existing {
-            return id;
-        }
-
         let (id, count) = (self.next, node.pages(self.size));
         self.next += count as u64;
         let end = self.out.len() + count * self.size;
@@ -55,7 +50,7 @@ impl Tree {
     /// Returns the only leaf if the tree can be inlined. The root tree is never inlined.
     pub(super) fn only_leaf(&self) -> Option<&Node> {
         match self.levels.as_slice() {
-            [leaf] if self.flags == 0 && leaf.existing.is_none() => Some(leaf),
+            [leaf] if self.flags == 0 => Some(leaf),
             _ => None,
         }
     }
@@ -71,20 +66,6 @@ impl Tree {
         }
         if let Some(node) = self.levels.get_mut(level) {
             node.push(item);
-        }
-    }
-
-    /// Adds a row that is on the existing leaf `id`. The first row of a leaf makes the whole leaf part of the tree.
-    pub(super) fn adopt(&mut self, id: u64, key: &[u8], pages: &mut Pages) {
-        match self.levels.first() {
-            Some(leaf) if leaf.existing == Some(id) => return,
-            Some(leaf) if !leaf.first.is_empty() => self.close(0, pages),
-            Some(_) | None => {}
-        }
-
-        if let Some(leaf) = self.levels.first_mut() {
-            leaf.existing = Some(id);
-            leaf.first.extend_from_slice(key);
         }
     }
 
@@ -150,8 +131,6 @@ impl<'a> Item<'a> {
 pub(super) struct Node {
     kind: u16,
     first: Vec<u8>,
-    /// The ID of a leaf that is already in the file. The node then has only its first key.
-    existing: Option<u64>,
     /// Flags, length of the key, length of the value, child.
     elements: Vec<(u32, u32, u32, u64)>,
     data: Vec<u8>,
@@ -162,7 +141,6 @@ impl Node {
         Self {
             kind,
             first: Vec::new(),
-            existing: None,
             elements: Vec::new(),
             data: Vec::new(),
         }
@@ -170,7 +148,6 @@ impl Node {
 
     fn clear(&mut self) {
         self.first.clear();
-        self.existing = None;
         self.elements.clear();
         self.data.clear();
     }
@@ -188,10 +165,6 @@ impl Node {
     /// A node takes more overflow pages if that does not increase its share of padding. With one row of 4.2 KB per leaf,
     /// for example, the database would be a third larger than etcd's, and could exceed the quota after a restore.
     fn is_full_for(&self, item: &Item<'_>, size: usize) -> bool {
-        if self.existing.is_some() {
-            return true;
-        }
-
         // A branch takes at least two children, or the tree would grow infinitely high.
         let least = if self.kind == LEAF { 1 } else { 2 };
         let (count, pages) = (self.elements.len(), self.pages(size));

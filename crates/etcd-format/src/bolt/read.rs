@@ -101,8 +101,6 @@ pub struct Row<'a> {
     pub value: &'a [u8],
     /// The file offset of the value.
     pub value_at: u64,
-    /// The ID of the leaf page. A row of an inline bucket has none.
-    pub leaf: Option<u64>,
 }
 
 /// Visits every row, ordered by bucket name and key. Rows may be visited before corruption is detected.
@@ -215,10 +213,6 @@ impl<S: ReadAt> Reader<S> {
                 key: element.key,
                 value: element.value,
                 value_at: element.value_at,
-                leaf: match body {
-                    Body::Tree { .. } => Some(element.page),
-                    Body::Inline { .. } => None,
-                },
             })
             .map_err(WalkError::Visit)
         };

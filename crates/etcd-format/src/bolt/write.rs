@@ -4,7 +4,7 @@
 use thiserror::Error;
 
 use super::grow::{Item, Pages, Tree, header, length};
-use super::read::{ReadAt, Reader, RootRows, Row};
+use super::read::{ReadAt, Reader, RootRows, WalkError};
 use super::{FORMAT, HEADER, IS_BUCKET, MAGIC, META, META_PAGE, NO_FREELIST, fnv1a};
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -55,11 +55,6 @@ pub trait Sink {
 
     /// Appends a row to the bucket. Keys must be in ascending order.
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Self::Error>;
-
-    /// Like [`Self::row`], for a row of the source database. See [`Writer::extending`].
-    fn unchanged_row(&mut self, row: &Row<'_>) -> Result<(), Self::Error> {
-        self.row(row.key, row.value)
-    }
 }
 
 /// Writes a database. The caller appends [`Self::out`] to the file, starting at [`Self::offset`]. [`Self::finish`]
@@ -70,7 +65,6 @@ pub struct Writer {
     pages: Pages,
     buckets: RootRows,
     current: Option<(Vec<u8>, Tree)>,
-    extends_source: bool,
 }
 
 /// The final output that completes a database file.
@@ -88,16 +82,17 @@ impl Writer {
         Self::after(size.0, 2, RootRows::new())
     }
 
-    /// Creates a writer for a new database in the file of `source`, after its last page.
-    ///
-    /// [`Sink::unchanged_row`] refers to the existing leaf instead of copying the row, so the caller must pass either all
-    /// rows of a leaf or none. The branches are written anew, and the other old pages become free.
-    pub fn extending<S: ReadAt>(source: &Reader<S>) -> Self {
+    /// Creates a writer for a new database in the file of `source`, after its last page. The database starts with the
+    /// source's bucket `kept`, whose pages stay where they are. All other old pages become free.
+    pub fn extending<S: ReadAt, V>(
+        source: &mut Reader<S>,
+        kept: &[u8],
+    ) -> Result<Self, WalkError<S::Error, V>> {
+        let mut buckets = source.root_rows()?;
+        buckets.retain(|name, _| name == kept);
+
         let (pages, _) = source.end();
-        Self {
-            extends_source: true,
-            ..Self::after(source.page_size(), pages, RootRows::new())
-        }
+        Ok(Self::after(source.page_size(), pages, buckets))
     }
 
     /// Continues a database that has `next` pages and these buckets.
@@ -111,7 +106,6 @@ impl Writer {
             },
             buckets,
             current: None,
-            extends_source: false,
         }
     }
 
@@ -171,41 +165,6 @@ impl Writer {
         into.resize(start + self.size, 0);
     }
 
-    fn add_row(
-        &mut self,
-        key: &[u8],
-        value: &[u8],
-        existing_leaf: Option<u64>,
-    ) -> Result<(), WriteError> {
-        let Some((name, tree)) = &mut self.current else {
-            return Err(WriteError::NoBucket);
-        };
-        let bucket = || String::from_utf8_lossy(name).into_owned();
-        if key.is_empty() || key.len() > LONGEST_KEY {
-            return Err(WriteError::KeyLength {
-                bucket: bucket(),
-                length: key.len(),
-            });
-        }
-        if value.len() > LONGEST_VALUE {
-            return Err(WriteError::ValueLength {
-                bucket: bucket(),
-                length: value.len(),
-            });
-        }
-        if key <= tree.last.as_slice() {
-            return Err(WriteError::Order { bucket: bucket() });
-        }
-        tree.last.clear();
-        tree.last.extend_from_slice(key);
-
-        match existing_leaf {
-            Some(id) => tree.adopt(id, key, &mut self.pages),
-            None => tree.add(0, &Item::leaf(0, key, value), &mut self.pages),
-        }
-        Ok(())
-    }
-
     fn end_bucket(&mut self) {
         let Some((name, tree)) = self.current.take() else {
             return;
@@ -242,12 +201,29 @@ impl Sink for Writer {
     }
 
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), WriteError> {
-        self.add_row(key, value, None)
-    }
-
-    fn unchanged_row(&mut self, row: &Row<'_>) -> Result<(), WriteError> {
-        let existing_leaf = if self.extends_source { row.leaf } else { None };
-        self.add_row(row.key, row.value, existing_leaf)
+        let Some((name, tree)) = &mut self.current else {
+            return Err(WriteError::NoBucket);
+        };
+        let bucket = || String::from_utf8_lossy(name).into_owned();
+        if key.is_empty() || key.len() > LONGEST_KEY {
+            return Err(WriteError::KeyLength {
+                bucket: bucket(),
+                length: key.len(),
+            });
+        }
+        if value.len() > LONGEST_VALUE {
+            return Err(WriteError::ValueLength {
+                bucket: bucket(),
+                length: value.len(),
+            });
+        }
+        if key <= tree.last.as_slice() {
+            return Err(WriteError::Order { bucket: bucket() });
+        }
+        tree.last.clear();
+        tree.last.extend_from_slice(key);
+        tree.add(0, &Item::leaf(0, key, value), &mut self.pages);
+        Ok(())
     }
 }
 
@@ -291,16 +267,6 @@ impl<F> StreamingWriter<F> {
         (self.drain)(self.writer.out())?;
         Ok(finish)
     }
-
-    fn drain_full_batch<E>(&mut self) -> Result<(), DrainError<E>>
-    where
-        F: FnMut(&mut Vec<u8>) -> Result<(), E>,
-    {
-        if self.writer.out().len() >= self.at_least {
-            (self.drain)(self.writer.out()).map_err(DrainError::Drain)?;
-        }
-        Ok(())
-    }
 }
 
 impl<E, F: FnMut(&mut Vec<u8>) -> Result<(), E>> Sink for StreamingWriter<F> {
@@ -312,11 +278,9 @@ impl<E, F: FnMut(&mut Vec<u8>) -> Result<(), E>> Sink for StreamingWriter<F> {
 
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), DrainError<E>> {
         self.writer.row(key, value)?;
-        self.drain_full_batch()
-    }
-
-    fn unchanged_row(&mut self, row: &Row<'_>) -> Result<(), DrainError<E>> {
-        self.writer.unchanged_row(row)?;
-        self.drain_full_batch()
+        if self.writer.out().len() >= self.at_least {
+            (self.drain)(self.writer.out()).map_err(DrainError::Drain)?;
+        }
+        Ok(())
     }
 }

@@ -218,24 +218,22 @@ proptest! {
     }
 
     #[test]
-    fn extended_database_has_the_unchanged_and_the_new_rows(mut rows in any_rows(), appends: bool) {
+    fn extended_database_has_the_kept_and_the_new_bucket(mut rows in any_rows()) {
         let mut file = write(&rows, size(1024));
+        let kept = rows.keys().next().cloned().unwrap_or_default();
+        rows.retain(|name, _| *name == kept);
+
         let mut reader = Reader::open::<WriteError>(file.as_slice()).unwrap();
-        let mut writer = Writer::extending(&reader);
+        let mut writer = Writer::extending::<_, WriteError>(&mut reader, &kept).unwrap();
         prop_assert_eq!(writer.offset(), file.len() as u64);
 
-        rows.pop_first();
-        for (name, bucket) in &mut rows {
-            writer.bucket(name).unwrap();
-            reader.rows(name, |row| writer.unchanged_row(&row)).unwrap();
-            if appends {
-                writer.row(&[0xFF; 40], b"new").unwrap();
-                bucket.insert(vec![0xFF; 40], b"new".to_vec());
-            }
-        }
+        let added = vec![0xFF; 40];
+        writer.bucket(&added).unwrap();
+        writer.row(b"key", b"new").unwrap();
+        rows.insert(added, [(b"key".to_vec(), b"new".to_vec())].into());
 
         let metas = writer.finish().metas;
-        prop_assert!(writer.out().len() <= (1 + 6 * rows.len()) * 1024);
+        prop_assert_eq!(writer.out().len(), 1024, "only the root page is new");
         file.append(writer.out());
         file[..metas.len()].copy_from_slice(&metas);
         prop_assert_eq!(rows_and_bytes_in_use(&file).0, rows);

@@ -194,9 +194,14 @@ impl PartialDataDir {
         &self.database
     }
 
-    /// Returns whether [`Self::adopt_database`] accepts a scratch file in `directory`. That requires the same mount, and a
-    /// file system that supports `O_TMPFILE`.
+    /// Returns whether [`Self::adopt_database`] accepts a scratch file in `directory`. That requires a parent of the data
+    /// directory on the same mount, and a file system that supports `O_TMPFILE`.
     pub fn can_adopt_from(&self, directory: &Path) -> Result<bool, DataDirError> {
+        // A file keeps the group and the SELinux label of the directory in which it was created.
+        if !self.part.path.starts_with(directory) {
+            return Ok(false);
+        }
+
         let probe = self.part.path.join("link-probe");
         let is_linked = Scratch::new(directory, Volume::Idle)
             .is_ok_and(|scratch| os::link_unnamed(scratch.file(), &probe).is_ok());

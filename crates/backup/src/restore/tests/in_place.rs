@@ -38,11 +38,7 @@ fn snapshot(free_bytes: usize, has_alarm: bool) -> Vec<u8> {
     file.truncate(file.len() - 32);
 
     let mut reader = Reader::open::<WriteError>(file.as_slice()).unwrap();
-    let mut writer = Writer::extending(&reader);
-    writer.bucket(bucket::KEY).unwrap();
-    reader
-        .rows(bucket::KEY, |row| writer.unchanged_row(&row))
-        .unwrap();
+    let mut writer = Writer::extending::<_, WriteError>(&mut reader, bucket::KEY).unwrap();
     if has_alarm {
         writer.bucket(bucket::ALARM).unwrap();
         writer.row(&[0x08, 1, 0x10, 1], b"").unwrap();
@@ -135,6 +131,36 @@ fn only_a_dense_snapshot_without_an_alarm_is_restored_in_place() {
             "{free_bytes} free bytes, alarm: {has_alarm}"
         );
     }
+}
+
+/// etcd's quota counts free pages too, so a snapshot just below the quota must not grow with its size.
+#[test]
+fn restore_in_place_adds_only_the_small_buckets() {
+    let fixture = Fixture::new();
+    fixture.full(&dense_history(2000), 2000, 100);
+
+    let replayed = restore_into(
+        &fixture,
+        Target::Latest,
+        RestoreOptions::default(),
+        &identity(),
+        &fixture.data_dir(),
+    );
+
+    assert!(
+        replayed.bytes <= replayed.base.bytes + 2 * 4096,
+        "{replayed:?}"
+    );
+    assert_eq!(replayed.bytes_added_by_deltas(), 0);
+}
+
+#[test]
+fn file_from_another_directory_is_never_adopted() {
+    let fixture = Fixture::new();
+    let other = tempfile::tempdir_in(fixture.root.path()).unwrap();
+
+    let building = fixture.data_dir().begin().unwrap();
+    assert!(!building.can_adopt_from(other.path()).unwrap());
 }
 
 #[test]
