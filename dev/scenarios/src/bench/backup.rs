@@ -11,9 +11,11 @@ mod sidecar;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
+use std::time::Duration;
 
 use super::data::Data;
 use super::etcd::{Etcd, build_tools};
+use super::measure::wait_until;
 use super::process::Process;
 use super::{DruidArg, Result};
 use xtask::command;
@@ -107,10 +109,10 @@ impl Bench {
         druid
     }
 
-    /// Returns the command that stores one snapshot, `full` or `delta`. The caller appends the store.
-    fn snapshot(&self, kind: &str, etcd: &Etcd) -> Command {
+    /// Returns the command that stores one full snapshot. The caller appends the store.
+    fn full_snapshot(&self, etcd: &Etcd) -> Command {
         let mut snapshot = self.druid("snapshot");
-        snapshot.args(["--once", kind, "--endpoints", &etcd.url]);
+        snapshot.args(["--once=full", "--endpoints", &etcd.url]);
         snapshot
     }
 
@@ -157,6 +159,22 @@ fn snapshots(store: &Path) -> Vec<fs::DirEntry> {
     files
         .filter(|it| !it.file_name().to_string_lossy().starts_with('.'))
         .collect()
+}
+
+/// Waits until a running capture has stored etcd's current revision, and returns that revision.
+fn await_stored(store: &Path, etcd: &Etcd) -> Result<u64> {
+    let revision = etcd.status()?.revision;
+    let is_stored = || Ok(count_names(store, &format!("-{revision:08}-")) > 0);
+
+    wait_until("the writes are stored", Duration::from_mins(10), is_stored)?;
+    Ok(revision)
+}
+
+fn count_names(store: &Path, part: &str) -> usize {
+    snapshots(store)
+        .iter()
+        .filter(|file| file.file_name().to_string_lossy().contains(part))
+        .count()
 }
 
 /// Returns the size of a Local store in bytes.

@@ -5,12 +5,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use super::peers::{BUMP, BYTES_PER_OBJECT};
-use super::{Bench, Result, mb, size, snapshots};
+use super::{Bench, Result, await_stored, count_names, mb, size, snapshots};
 use crate::bench::etcd::{Etcd, Status};
-use crate::bench::measure::{Cost, seconds, terminate, wait_until};
+use crate::bench::measure::{Cost, seconds, terminate};
 
 const LIVE_BYTES: u64 = 1 << 30;
 const REWRITES: u64 = 5;
@@ -73,15 +72,13 @@ fn back_up(bench: &Bench, store: &Path) -> Result<Status> {
         write(objects, count, 0)?;
         objects += count;
     }
-    Cost::of(bench.snapshot("full", &etcd).arg(store))?;
+    Cost::of(bench.full_snapshot(&etcd).arg(store))?;
     let mut capture = bench.capture(store, &etcd, "1s")?;
     for round in 1..=REWRITES {
         eprintln!("rewriting {objects} objects, round {round} of {REWRITES}");
         write(0, objects, round)?;
-        let revision = etcd.status()?.revision;
         // An earlier compaction would cancel the watch, and a full snapshot would replace the deltas.
-        let is_stored = || Ok(count_names(store, &format!("-{revision:08}-")) > 0);
-        wait_until("the writes are stored", Duration::from_mins(10), is_stored)?;
+        let revision = await_stored(store, &etcd)?;
         etcdctl(&["compact", "--physical", &revision.to_string()])?;
     }
     terminate(&mut capture)?;
@@ -90,11 +87,4 @@ fn back_up(bench: &Bench, store: &Path) -> Result<Status> {
     }
     etcdctl(&["defrag"])?;
     etcd.status()
-}
-
-fn count_names(store: &Path, part: &str) -> usize {
-    let names = snapshots(store).into_iter().map(|it| it.file_name());
-    names
-        .filter(|it| it.to_string_lossy().contains(part))
-        .count()
 }

@@ -54,7 +54,7 @@ fn generate(bench: &Bench, store: &Path, deltas: u64) -> Result<()> {
     let etcd = Etcd::start(&bench.etcd, &scratch.path().join("etcd"))?;
     bench.bulk(&etcd, &["--puts=1".to_owned()])?;
     let source = scratch.path().join("store");
-    Cost::of(bench.snapshot("full", &etcd).arg(&source))?;
+    Cost::of(bench.full_snapshot(&etcd).arg(&source))?;
     let full = snapshots(&source)
         .pop()
         .ok_or("no full snapshot was stored")?;

@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::{Bench, Result, mb, size, snapshots};
+use super::{Bench, Result, await_stored, mb, size, snapshots};
 use crate::bench::data::Data;
 use crate::bench::etcd::{Etcd, Status, tool};
-use crate::bench::measure::{Cost, median, seconds, terminate, wait_until};
+use crate::bench::measure::{Cost, median, seconds, terminate};
 use crate::s3::{self, BUCKET};
 
 /// The share of the database that the chain with deltas has in its full snapshot, in percent.
@@ -149,18 +149,15 @@ impl Comparison<'_> {
             }
         };
         grow_to(bytes / 100 * BASE_PERCENT, &mut write)?;
-        Cost::of(bench.snapshot("full", etcd).args(&local.args))?;
+        Cost::of(bench.full_snapshot(etcd).args(&local.args))?;
         let mut capture = bench.capture(&local.directory, etcd, "1s")?;
         write(1)?;
-        let has_delta = || Ok(snapshots(&local.directory).len() > 1);
-        wait_until(
-            "the first delta snapshot is stored",
-            Duration::from_mins(10),
-            has_delta,
-        )?;
+        await_stored(&local.directory, etcd)?;
+
+        // The fill outpaces the capture, which catches up for only a few seconds after SIGTERM.
         grow_to(bytes, &mut write)?;
+        await_stored(&local.directory, etcd)?;
         terminate(&mut capture)?;
-        Cost::of(bench.snapshot("delta", etcd).args(&local.args))?;
         Ok(())
     }
 
@@ -204,7 +201,7 @@ impl Comparison<'_> {
             let mut commands = vec![etcdctl];
             for store in stores {
                 remove(&store.directory)?;
-                let mut druid = self.bench.snapshot("full", etcd);
+                let mut druid = self.bench.full_snapshot(etcd);
                 druid.args(&store.args);
                 commands.push(druid);
             }

@@ -33,7 +33,7 @@ fn capture(bench: &Bench) -> Result<PathBuf> {
     let store = bench.dir.join("set");
     let etcd = Etcd::start(&bench.etcd, &bench.dir.join("etcd-set"))?;
     write(bench, &etcd, BASE, 0)?;
-    Cost::of(bench.snapshot("full", &etcd).arg(&store))?;
+    Cost::of(bench.full_snapshot(&etcd).arg(&store))?;
     let mut capture = bench.capture(&store, &etcd, "1h")?;
     // Give the process time to list the store and open its watch.
     std::thread::sleep(Duration::from_secs(2));
