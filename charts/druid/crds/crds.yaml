@@ -415,7 +415,9 @@ spec:
                         format: int64
                         type: integer
                       resources:
-                        description: "Compute resources of the compaction Job. Default: requests of 600m CPU and 256Mi memory, at most the limits. With etcd-backup-restore as the sidecar, the memory request is 3Gi."
+                        description: |-
+                          Compute resources of the compaction Job. Default: requests of 600m CPU and 256Mi memory, at most the limits.
+                          With etcd-backup-restore as the sidecar, the memory request is 3Gi.
                         properties:
                           claims:
                             items:
