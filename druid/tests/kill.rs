@@ -9,9 +9,7 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use test_support::etcd::Release;
-use test_support::ptrace::{
-    Call, Continuation, LINKED_FILE, Step, Traced, assert_synced, each_step, trace,
-};
+use test_support::ptrace::{Call, Continuation, Step, Traced, assert_synced, each_step, trace};
 use test_support::snapshotter::Live;
 use test_support::wait::until;
 use test_support::workdir::{Workdir, druid, files, json, large, run, succeed, tree};
@@ -147,38 +145,6 @@ fn restore_leaves_the_old_or_the_new_directory_intact() {
         assert_synced(&steps);
         println!("{} changes", steps.len());
     }
-}
-
-#[test]
-fn restore_in_place_leaves_no_directory_or_the_complete_one() {
-    let workdir = Workdir::new();
-    let volume = workdir.path("volume");
-    let data = volume.join("data");
-    large(&workdir, 900);
-
-    let restore = || workdir.restore_command(&[FIXED_INDEX, "--to-revision=900"]);
-    succeed(&mut restore());
-    let complete = tree(&data);
-
-    let steps = each_step(|question| {
-        fs::remove_dir_all(&volume).unwrap();
-        fs::create_dir(&volume).unwrap();
-        let traced = trace(&restore(), &volume, question);
-        let found = tree(&data);
-        assert!(found.is_empty() || found == complete, "{}", last(&traced));
-
-        succeed(&mut restore());
-        assert!(tree(&data) == complete, "{}", last(&traced));
-        traced
-    });
-
-    let is_database_link = |step: &Step| step.call == Call::Link && step.path.ends_with("snap/db");
-    let linked = steps.iter().position(is_database_link).unwrap();
-    let is_synced = steps[linked..]
-        .iter()
-        .any(|step| step.call == Call::Sync && step.path.ends_with(LINKED_FILE));
-    assert!(is_synced, "{steps:#?}");
-    assert_synced(&steps);
 }
 
 /// Kills a restore over older data at every step. Returns which states occurred: `old`, `new`, or `blocked` by a

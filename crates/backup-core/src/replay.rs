@@ -29,7 +29,6 @@
 //! | Unknown buckets | Copied. |
 
 mod buckets;
-pub mod in_place;
 mod leases;
 mod plan;
 mod selection;

@@ -1,37 +1,23 @@
 //! The system calls that not every operating system has. Only Linux can supervise etcd, so elsewhere the calls on
 //! processes fail with `ENOTSUP`. The kubectl plugin and the commands on backups do not need them.
 
-pub use calls::{adopt_orphans, await_exit, exchange, exit_with_parent, link_unnamed, punch_hole};
+pub use calls::{adopt_orphans, await_exit, exchange, exit_with_parent, punch_hole};
 
 #[cfg(target_os = "linux")]
 mod calls {
     use std::fs::File;
     use std::ops::Range;
-    use std::os::fd::AsRawFd as _;
     use std::path::Path;
 
-    use nix::fcntl::{AT_FDCWD, AtFlags, FallocateFlags, RenameFlags, fallocate, renameat2};
+    use nix::fcntl::{AT_FDCWD, FallocateFlags, RenameFlags, fallocate, renameat2};
     use nix::sys::prctl;
     use nix::sys::signal::Signal;
     use nix::sys::wait::{Id, WaitPidFlag, waitid};
-    use nix::unistd::{Pid, linkat};
+    use nix::unistd::Pid;
 
     /// Exchanges two paths atomically.
     pub fn exchange(one: &Path, other: &Path) -> nix::Result<()> {
         renameat2(AT_FDCWD, one, AT_FDCWD, other, RenameFlags::RENAME_EXCHANGE)
-    }
-
-    /// Gives a name to a file that was opened with `O_TMPFILE` on the same mount.
-    pub fn link_unnamed(file: &File, path: &Path) -> nix::Result<()> {
-        // Linking the descriptor itself would require `CAP_DAC_READ_SEARCH`.
-        let descriptor = format!("/proc/self/fd/{}", file.as_raw_fd());
-        linkat(
-            AT_FDCWD,
-            Path::new(&descriptor),
-            AT_FDCWD,
-            path,
-            AtFlags::AT_SYMLINK_FOLLOW,
-        )
     }
 
     /// Frees the blocks of a byte range, and keeps the size of the file.
@@ -70,10 +56,6 @@ mod calls {
     pub fn exchange(one: &Path, other: &Path) -> nix::Result<()> {
         renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)
             .map_err(|it| Errno::from_raw(it.raw_os_error()))
-    }
-
-    pub fn link_unnamed(_: &File, _: &Path) -> nix::Result<()> {
-        Err(Errno::ENOTSUP)
     }
 
     pub fn punch_hole(_: &File, _: Range<u64>) -> nix::Result<()> {

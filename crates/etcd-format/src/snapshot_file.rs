@@ -20,10 +20,6 @@ pub struct SnapshotSummary {
     pub bytes: u64,
     /// The size of the pages in use. Defragmentation frees the rest.
     pub bytes_in_use: u64,
-    /// The size of the keys and values in the bucket `key`.
-    pub history_bytes: u64,
-    /// Whether the cluster had an active alarm.
-    pub has_alarm: bool,
     /// The SHA-256 of the whole file, as `sha256sum` prints it.
     pub sha256: String,
 }
@@ -117,8 +113,6 @@ pub fn summarize<S: ReadAt>(
         total_keys: contents.rows,
         bytes: digested.bytes,
         bytes_in_use: contents.bytes_in_use,
-        history_bytes: contents.history_bytes,
-        has_alarm: contents.has_alarm,
         sha256: digested.sha256,
     })
 }
@@ -253,8 +247,6 @@ struct Contents {
     revision: Revision,
     rows: u64,
     bytes_in_use: u64,
-    history_bytes: u64,
-    has_alarm: bool,
 }
 
 fn contents<S: ReadAt>(database: S) -> Result<Contents, VerifyError<S::Error>> {
@@ -264,17 +256,12 @@ fn contents<S: ReadAt>(database: S) -> Result<Contents, VerifyError<S::Error>> {
     }
     let mut revision = Revision::FIRST;
     let mut rows = 0;
-    let mut history_bytes = 0;
-    let mut has_alarm = false;
     let mut visit = |row: Row<'_>| {
         if row.bucket == bucket::KEY {
             rows += 1;
-            history_bytes += (row.key.len() + row.value.len()) as u64;
             let key = RowKey::parse(row.key);
             let key = key.ok_or_else(|| SnapshotDamage::NotARevision { key: hex(row.key) })?;
             revision = revision.max(key.main());
-        } else if row.bucket == bucket::ALARM {
-            has_alarm = true;
         } else if row.bucket == bucket::META {
             // Compaction can remove the last row if it is a deletion, but the revision does not decrease.
             revision = revision.max(compaction_mark(row.key, row.value).unwrap_or(revision));
@@ -288,8 +275,6 @@ fn contents<S: ReadAt>(database: S) -> Result<Contents, VerifyError<S::Error>> {
         revision,
         rows,
         bytes_in_use: reader.bytes_in_use(),
-        history_bytes,
-        has_alarm,
     })
 }
 

@@ -51,7 +51,6 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use thiserror::Error;
 
-pub use build::PartialDataDir;
 pub use rebuild::RebuildError;
 pub use single_member::SingleMemberError;
 

@@ -22,8 +22,6 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-pub use self::call::LINKED_FILE;
-
 /// How long one run may take.
 const TIMEOUT: Duration = Duration::from_mins(1);
 

@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use druid_backup_core::listing::Object;
 use druid_common::files::read_at::FileAt;
 use druid_common::files::scratch::Scratch;
-use druid_common::files::writeback;
 use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::{Outline, OutlineWriter, ReadAt};
 use druid_etcd_format::snapshot_file::{
@@ -56,14 +55,12 @@ struct OpenSnapshot<R> {
 impl BaseDownload<'_> {
     /// Stores the complete snapshot.
     pub fn complete(&self) -> Result<Base, ReadError> {
-        self.complete_into(self.scratch()?)
-    }
+        let mut scratch = self.scratch()?;
+        let snapshot = self.open(self.stored())?;
+        let digested = self.download(snapshot, |piece| scratch.append(piece))?;
 
-    /// Like [`Self::complete`], for a file that may have to become durable. The disk then works during the download.
-    pub(super) fn complete_with_writeback(&self) -> Result<Base, ReadError> {
-        let scratch = self.scratch()?;
-        let file = scratch.file().try_clone().map_err(ReadError::Spool)?;
-        writeback::during(&file, || self.complete_into(scratch), ReadError::Spool)
+        let file = FileAt::new(scratch).map_err(ReadError::Spool)?;
+        self.verify_pages(file, digested)
     }
 
     /// Stores only the outline.
@@ -85,14 +82,6 @@ impl BaseDownload<'_> {
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
         Ok((base, hex(&digest.finalize())))
-    }
-
-    fn complete_into(&self, mut scratch: Scratch) -> Result<Base, ReadError> {
-        let snapshot = self.open(self.stored())?;
-        let digested = self.download(snapshot, |piece| scratch.append(piece))?;
-
-        let file = FileAt::new(scratch).map_err(ReadError::Spool)?;
-        self.verify_pages(file, digested)
     }
 
     fn outline_from(&self, stored: impl Read + Send + 'static) -> Result<OutlinedBase, ReadError> {

@@ -11,7 +11,7 @@ use druid_backup_core::restorable::coverage_by_name;
 use druid_backup_core::timeline::TimelineId;
 use druid_common::files::read_at::FileAt;
 use druid_common::files::writeback;
-use druid_etcd::data_dir::{DataDir, DataDirError, PartialDataDir};
+use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::{self, ReadAt as _, WalkError};
 use druid_etcd_format::data_dir::Identity;
@@ -93,7 +93,7 @@ pub fn restore(
     now: Timestamp,
     progress: &dyn Observer,
 ) -> Result<Restored, RestoreDirError> {
-    let mut building = into.begin()?;
+    let building = into.begin()?;
 
     let mut plan = Plan {
         unknown_ttl: options.unknown_ttl,
@@ -107,7 +107,7 @@ pub fn restore(
     if let Some(amount) = options.bump {
         plan = plan.compacted(Some(Bump::By(amount)));
     }
-    let replayed = replay_verified(source, &plan, &mut building, progress)?;
+    let replayed = replay_verified(source, &plan, building.database(), progress)?;
 
     // Record the revisions that were deliberately omitted, or the sidecar would restore them at startup.
     if let Some(newest) = newest_stored_revision(source.listing, replayed.point.timeline)
@@ -148,31 +148,21 @@ pub(super) fn plan(identity: &Identity) -> Plan {
     }
 }
 
-/// Writes the database of a new data directory, and reads it back.
 pub(super) fn replay_verified(
     source: &RestoreSource<'_>,
     plan: &Plan,
-    into: &mut PartialDataDir,
+    into: &File,
     progress: &dyn Observer,
 ) -> Result<Replayed, RestoreDirError> {
-    let allows_in_place = into.can_adopt_from(source.spool)?;
-    let database = into.database();
     let replay_and_verify = || {
-        let (replayed, built_in_place) =
-            database::replay_to_file(source, plan, database, allows_in_place, progress)?;
-        let written = reader(built_in_place.as_ref().unwrap_or(database))?;
-        verify_database(&written, replayed.report.revision, progress)
+        let replayed = database::replay(source, plan, into, progress)?;
+        verify_database(&reader(into)?, replayed.report.revision, progress)
             .map_err(RestoreDirError::ReadBack)?;
-        Ok((replayed, built_in_place))
+        Ok(replayed)
     };
-    let (replayed, built_in_place) = writeback::during(database, replay_and_verify, |error| {
-        RestoreDirError::from(RestoreError::output(error))
-    })?;
-
-    if let Some(file) = built_in_place {
-        into.adopt_database(file)?;
-    }
-    Ok(replayed)
+    writeback::during(into, replay_and_verify, |error| {
+        RestoreError::output(error).into()
+    })
 }
 
 pub(super) fn reader(database: &File) -> Result<FileAt, RestoreDirError> {

@@ -1,11 +1,10 @@
 //! Builds a database from a snapshot chain by executing the steps that `restorable` returns.
 //!
 //! The full snapshot is decompressed into a temporary file and verified. Its rows and the events of the deltas are then
-//! written into a new database, which has no free pages and can end at any revision. If neither is needed, the temporary
-//! file becomes the database: see [`in_place`].
+//! written into a new database. Patching the snapshot in place would save one copy, but the rewrite drops free pages,
+//! can end at any revision, and puts the [`Origin`] at the start of the file, where the snapshotter looks for it.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fs::File;
 use std::io;
 
@@ -15,12 +14,10 @@ use druid_backup_core::names::Key;
 use druid_backup_core::origin::Origin;
 use druid_backup_core::point::{Point, TimeWarning};
 use druid_backup_core::raft_index::{StartInputs, highest_start, recorded_start};
-use druid_backup_core::replay::in_place::{self, WithoutHistory};
-use druid_backup_core::replay::{Plan, ReplayReport, RowSelection};
+use druid_backup_core::replay::{Plan, ReplayReport};
 use druid_backup_core::restorable::{Read, ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route};
 use druid_common::clock;
-use druid_etcd_format::bolt::{DrainError, PageSize, Reader, Sink, Writer};
-use druid_etcd_format::mvcc::bucket;
+use druid_etcd_format::bolt::{DrainError, Sink};
 use druid_etcd_format::snapshot_file::{Database, SnapshotSummary};
 use druid_store::{ErrorKind, StoreError};
 use thiserror::Error;
@@ -31,8 +28,7 @@ use super::output::{close, into_file};
 use super::progress::{Observer, Progress};
 use super::read::ReadError;
 pub use super::replay::PlanError;
-use super::replay::{ChainReplay, ReplayFailure, WrittenDatabase};
-use super::shrinking_file::ShrinkingFile;
+use super::replay::{ChainReplay, ReplayFailure};
 use super::source::RestoreSource;
 
 /// A database that is written but not yet synced to disk.
@@ -60,16 +56,6 @@ pub struct Replayed {
     pub raft_index: u64,
     /// Size of the new database.
     pub bytes: u64,
-}
-
-impl Replayed {
-    /// Without events, a larger size is due to the free pages that a restore in place keeps.
-    pub fn bytes_added_by_deltas(&self) -> u64 {
-        if self.report.events == 0 {
-            return 0;
-        }
-        self.bytes.saturating_sub(self.base.bytes_in_use)
-    }
 }
 
 #[derive(Debug, Error)]
@@ -102,32 +88,18 @@ pub fn replay(
     into: &File,
     progress: &dyn Observer,
 ) -> Result<Replayed, RestoreError> {
-    let (replayed, _) = replay_to_file(source, plan, into, false, progress)?;
-    Ok(replayed)
-}
-
-/// Like [`replay`]. If the database was built in place, `into` stays empty and the unnamed file is returned.
-pub(super) fn replay_to_file(
-    source: &RestoreSource<'_>,
-    plan: &Plan,
-    into: &File,
-    allows_in_place: bool,
-    progress: &dyn Observer,
-) -> Result<(Replayed, Option<File>), RestoreError> {
-    let return_file: fn(File) -> Option<File> = Some;
-    let output = Output {
-        open: &|| {
-            into.set_len(0)?;
-            Ok(into_file(
-                Writer::new(PageSize::DEFAULT),
-                into,
-                progress.volume(),
-            ))
+    let open = || into.set_len(0).map(|()| into_file(into, progress.volume()));
+    let finish = |sink| Ok((close(sink, into)?, ()));
+    let (replayed, ()) = replay_into(
+        source,
+        plan,
+        &Output {
+            open: &open,
+            finish: &finish,
         },
-        finish: &|sink| Ok((close(sink, into)?, None)),
-        in_place: allows_in_place.then_some(return_file),
-    };
-    replay_into(source, plan, &output, progress)
+        progress,
+    )?;
+    Ok(replayed)
 }
 
 /// The destination of a replay.
@@ -136,8 +108,6 @@ pub(crate) struct Output<'a, K, T> {
     pub(crate) open: &'a dyn Fn() -> io::Result<K>,
     /// Completes the sink after its last row. Returns the number of bytes written, and the result.
     pub(crate) finish: &'a dyn Fn(K) -> io::Result<(u64, T)>,
-    /// Converts a database that was built in place to the result. With `None`, all rows go to the sink.
-    pub(crate) in_place: Option<fn(File) -> T>,
 }
 
 /// Verifies every object. If one is corrupt, the replay restarts without it.
@@ -191,10 +161,6 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
 
     let mut known = ReadSoFar::default();
     let mut evidence = Evidence::new(source.runtime, source.location, source.spool, &mut known);
-    if output.in_place.is_some() {
-        evidence.in_place_candidate = in_place::candidate(source.listing, plan);
-    }
-
     loop {
         // The volume may not have room for an abandoned attempt beside the next download.
         let sink = (output.open)().map_err(RestoreError::output)?;
@@ -239,7 +205,7 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
     Route { chain, lost }: Route,
     evidence: &mut Evidence<'_>,
     plan: &Plan,
-    sink: K,
+    mut sink: K,
     output: &Output<'_, K, T>,
     progress: &dyn Observer,
 ) -> Result<(Replayed, T), ReplayFailure> {
@@ -267,16 +233,8 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
     let selection = replay.select_rows(evidence.base(&chain.base, progress)?)?;
     let downloaded = evidence.take_base(&chain.base, progress)?;
     let base = downloaded.summary.clone();
-    let Finished {
-        written,
-        bytes,
-        result,
-    } = match output.in_place {
-        Some(convert) if in_place::is_possible(&chain, &base, plan) => {
-            write_in_place(&replay, downloaded, convert)?
-        }
-        Some(_) | None => write_copy(&replay, downloaded, selection, sink, output)?,
-    };
+    let written = replay.write(downloaded, selection, &mut sink)?;
+    let (bytes, finished) = (output.finish)(sink).map_err(ReplayFailure::Output)?;
 
     let times = written.boundary_times;
     let point = Point {
@@ -304,63 +262,7 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
         raft_index,
         bytes,
     };
-    Ok((replayed, result))
-}
-
-struct Finished<T> {
-    written: WrittenDatabase,
-    /// The size of the database.
-    bytes: u64,
-    result: T,
-}
-
-/// The temporary file of the base is freed while it is copied.
-fn write_copy<K: Sink<Error = DrainError<io::Error>>, T>(
-    replay: &ChainReplay<'_>,
-    base: Base,
-    selection: RowSelection,
-    mut sink: K,
-    output: &Output<'_, K, T>,
-) -> Result<Finished<T>, ReplayFailure> {
-    let written = replay.write(
-        ShrinkingFile::new(base.file)?,
-        base.summary.bytes_in_use,
-        selection,
-        &mut sink,
-    )?;
-    let (bytes, result) = (output.finish)(sink)?;
-
-    Ok(Finished {
-        written,
-        bytes,
-        result,
-    })
-}
-
-fn write_in_place<T>(
-    replay: &ChainReplay<'_>,
-    base: Base,
-    convert: fn(File) -> T,
-) -> Result<Finished<T>, ReplayFailure> {
-    let writer = Reader::open::<Infallible>(&base.file)
-        .and_then(|mut reader| Writer::extending(&mut reader, bucket::KEY))
-        .map_err(io::Error::other)?;
-    let mut sink = into_file(writer, base.file.file(), replay.progress.volume());
-
-    let written = replay.write(
-        &base.file,
-        base.summary.bytes_in_use,
-        RowSelection::default(),
-        &mut WithoutHistory::new(&mut sink),
-    )?;
-    let bytes = close(sink, base.file.file())?;
-
-    let result = convert(base.file.into_inner().keep()?);
-    Ok(Finished {
-        written,
-        bytes,
-        result,
-    })
+    Ok((replayed, finished))
 }
 
 /// Returns the raft index of the new database. [`druid_backup_core::raft_index`] explains why it is raised.

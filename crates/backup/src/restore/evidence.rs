@@ -31,8 +31,6 @@ pub(super) struct Evidence<'a> {
     pub(super) known: &'a mut ReadSoFar,
     /// The full snapshot that was read last. The spool has space for only one.
     spooled: Option<(Key, Base)>,
-    /// The full snapshot whose file is expected to become the restored database.
-    pub(super) in_place_candidate: Option<&'a Object>,
 }
 
 impl<'a> Evidence<'a> {
@@ -48,7 +46,6 @@ impl<'a> Evidence<'a> {
             spool,
             known,
             spooled: None,
-            in_place_candidate: None,
         }
     }
 
@@ -100,11 +97,7 @@ impl<'a> Evidence<'a> {
             directory: self.spool,
             progress,
         };
-        let base = if self.in_place_candidate == Some(object) {
-            download.complete_with_writeback()
-        } else {
-            download.complete()
-        };
+        let base = download.complete();
         let base = base.map_err(|error| (object.key.clone(), error))?;
         let compacted = compaction_revision(Database::of(&base.file))
             .map_err(|error| unreadable_database(object, error))?;

@@ -131,8 +131,8 @@ pub fn restore(
         ..data_dir::plan(identity).compacted(Some(Bump::To(revision)))
     };
 
-    let mut building = into.begin().map_err(RestoreDirError::from)?;
-    let replayed = data_dir::replay_verified(source, &plan, &mut building, progress)?;
+    let building = into.begin().map_err(RestoreDirError::from)?;
+    let replayed = data_dir::replay_verified(source, &plan, building.database(), progress)?;
     fork.limits.require_runnable(&replayed)?;
 
     // A volume that is too small must fail the restore before the store changes.

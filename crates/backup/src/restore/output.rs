@@ -5,18 +5,17 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 
 use druid_common::files::scratch::{Volume, WritePacer};
-use druid_etcd_format::bolt::{StreamingWriter, Writer};
+use druid_etcd_format::bolt::{PageSize, StreamingWriter};
 
-/// Returns a sink that writes the pages of `writer` to `file`.
+/// Returns a sink that writes rows to `file`, which must be empty.
 pub(super) fn into_file(
-    writer: Writer,
     file: &File,
     volume: Volume,
 ) -> StreamingWriter<impl FnMut(&mut Vec<u8>) -> io::Result<()> + use<'_>> {
-    let mut at = writer.offset();
+    let mut at = 2 * PageSize::DEFAULT.bytes();
     let mut pacer = WritePacer::new(volume);
 
-    StreamingWriter::new(writer, move |pages: &mut Vec<u8>| {
+    StreamingWriter::new(PageSize::DEFAULT, move |pages: &mut Vec<u8>| {
         file.write_all_at(pages, at)?;
         pacer.after_write(file, pages.len())?;
         at += pages.len() as u64;
@@ -32,15 +31,12 @@ where
 {
     let finish = sink.finish()?;
     file.write_all_at(&finish.metas, 0)?;
-
-    // A copy of a member's database can have preallocated space after its last page.
-    file.set_len(finish.bytes)?;
     Ok(finish.bytes)
 }
 
 #[cfg(test)]
 mod tests {
-    use druid_etcd_format::bolt::{PageSize, Sink as _};
+    use druid_etcd_format::bolt::Sink as _;
 
     use super::*;
 
@@ -50,7 +46,7 @@ mod tests {
         let file = File::options().write(true).open("/dev/null").unwrap();
 
         for (volume, expects_sync) in [(Volume::Idle, false), (Volume::SharedWithEtcd, true)] {
-            let mut sink = into_file(Writer::new(PageSize::DEFAULT), &file, volume);
+            let mut sink = into_file(&file, volume);
             sink.bucket(b"key").unwrap();
 
             let written = (0..6).try_for_each(|key| sink.row(&[key], &vec![0; 1 << 20]));

@@ -26,6 +26,7 @@ use self::failure::SinkError;
 use super::base::Base;
 use super::progress::{ObservedFile, Observer, Progress};
 use super::read::Events;
+use super::shrinking_file::ShrinkingFile;
 use super::source::RestoreSource;
 
 /// Number of 256 KiB pieces buffered for replay. This bounds memory regardless of delta size.
@@ -64,22 +65,18 @@ impl ChainReplay<'_> {
         Ok(scan.finish(report.revision))
     }
 
-    /// Writes the database into an empty sink. Reads each bucket of the base once, which is `bytes_in_use` in total.
+    /// Writes the database into an empty sink. The temporary file of the base is freed while it is copied.
     pub(super) fn write(
         &self,
-        base: impl ReadAt<Error = io::Error>,
-        bytes_in_use: u64,
+        base: Base,
         selection: RowSelection,
         into: &mut impl Sink<Error = DrainError<io::Error>>,
     ) -> Result<WrittenDatabase, ReplayFailure> {
         let mut sink = SelectingSink::new(into, selection);
 
         self.progress
-            .start_stage("writing the database", Some(bytes_in_use))?;
-        let mut replay = self.copy_base(&base, &mut sink)?;
-
-        // The deltas may need the space of the temporary file.
-        drop(base);
+            .start_stage("writing the database", Some(base.summary.bytes_in_use))?;
+        let mut replay = self.copy_base(&ShrinkingFile::new(base.file)?, &mut sink)?;
         self.apply_deltas("applying delta snapshots", &mut replay, &mut sink)?;
 
         let boundary_times = replay.boundary_times();

@@ -91,7 +91,7 @@ mod tests {
     use std::os::unix::fs::MetadataExt as _;
 
     use druid_common::files::scratch::Volume;
-    use druid_etcd_format::bolt::{PageSize, Sink as _, Writer, walk};
+    use druid_etcd_format::bolt::{Sink as _, walk};
 
     use super::super::output::{close, into_file};
     use super::*;
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn pages_are_freed_after_their_rows_were_read() {
         let scratch = Scratch::new(&std::env::temp_dir(), Volume::Idle).unwrap();
-        let mut sink = into_file(Writer::new(PageSize::DEFAULT), scratch.file(), Volume::Idle);
+        let mut sink = into_file(scratch.file(), Volume::Idle);
         // The second bucket is embedded in the root page, which is read again after the first batches.
         for (bucket, rows, bytes) in [(b"a", 3000_u16, 9000), (b"b", 1, 1)] {
             sink.bucket(bucket).unwrap();

@@ -6,7 +6,7 @@ mod copying;
 mod etcd;
 mod flips;
 mod forks;
-mod in_place;
+mod layout;
 mod member;
 mod offline;
 mod progress;

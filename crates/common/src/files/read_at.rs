@@ -27,10 +27,6 @@ impl<F: Borrow<File>> FileAt<F> {
         Ok(Self { file, size })
     }
 
-    pub fn into_inner(self) -> F {
-        self.file
-    }
-
     pub fn file(&self) -> &File {
         self.file.borrow()
     }

@@ -70,12 +70,6 @@ impl Scratch {
         self.pacer.after_write(&self.file, bytes.len())
     }
 
-    /// Returns the file, which is then no longer truncated on drop.
-    pub fn keep(mut self) -> io::Result<File> {
-        self.volume = Volume::Idle;
-        self.file.try_clone()
-    }
-
     fn shrink(&self) -> io::Result<()> {
         for step in (0..self.file.metadata()?.len() / RELEASE_BYTES).rev() {
             self.file.set_len(step * RELEASE_BYTES)?;

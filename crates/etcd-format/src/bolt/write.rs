@@ -4,7 +4,7 @@
 use thiserror::Error;
 
 use super::grow::{Item, Pages, Tree, header, length};
-use super::read::{ReadAt, Reader, RootRows, WalkError};
+use super::read::RootRows;
 use super::{FORMAT, HEADER, IS_BUCKET, MAGIC, META, META_PAGE, NO_FREELIST, fnv1a};
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -57,8 +57,8 @@ pub trait Sink {
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Self::Error>;
 }
 
-/// Writes a database. The caller appends [`Self::out`] to the file, starting at [`Self::offset`]. [`Self::finish`]
-/// returns pages 0 and 1.
+/// Writes a database. The caller appends [`Self::out`] to the file, starting at page 2. [`Self::finish`] returns pages
+/// 0 and 1.
 #[derive(Debug)]
 pub struct Writer {
     size: usize,
@@ -82,19 +82,6 @@ impl Writer {
         Self::after(size.0, 2, RootRows::new())
     }
 
-    /// Creates a writer for a new database in the file of `source`, after its last page. The database starts with the
-    /// source's bucket `kept`, whose pages stay where they are. All other old pages become free.
-    pub fn extending<S: ReadAt, V>(
-        source: &mut Reader<S>,
-        kept: &[u8],
-    ) -> Result<Self, WalkError<S::Error, V>> {
-        let mut buckets = source.root_rows()?;
-        buckets.retain(|name, _| name == kept);
-
-        let (pages, _) = source.end();
-        Ok(Self::after(source.page_size(), pages, buckets))
-    }
-
     /// Continues a database that has `next` pages and these buckets.
     pub(super) fn after(size: usize, next: u64, buckets: RootRows) -> Self {
         Self {
@@ -107,11 +94,6 @@ impl Writer {
             buckets,
             current: None,
         }
-    }
-
-    /// Returns the file offset of the pending output.
-    pub fn offset(&self) -> u64 {
-        self.pages.next * self.size as u64 - self.pages.out.len() as u64
     }
 
     /// Returns the pending output. The caller must drain it completely.
@@ -247,12 +229,12 @@ pub struct StreamingWriter<F> {
 
 impl<F> StreamingWriter<F> {
     /// Creates a writer with batches of 1 MiB.
-    pub fn new<E>(writer: Writer, drain: F) -> Self
+    pub fn new<E>(size: PageSize, drain: F) -> Self
     where
         F: FnMut(&mut Vec<u8>) -> Result<(), E>,
     {
         Self {
-            writer,
+            writer: Writer::new(size),
             drain,
             at_least: 1 << 20,
         }

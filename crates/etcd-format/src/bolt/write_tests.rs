@@ -17,7 +17,7 @@ fn size(bytes: usize) -> PageSize {
 
 fn write(rows: &Rows, page_size: PageSize) -> Vec<u8> {
     let mut body = Vec::new();
-    let mut writer = StreamingWriter::new(Writer::new(page_size), |out: &mut Vec<u8>| {
+    let mut writer = StreamingWriter::new(page_size, |out: &mut Vec<u8>| {
         body.append(out);
         Ok::<(), Infallible>(())
     });
@@ -183,9 +183,7 @@ fn input_invalid_for_bbolt_is_rejected() {
 
 #[test]
 fn output_error_aborts_the_write() {
-    let mut writer = StreamingWriter::new(Writer::new(PageSize::DEFAULT), |_: &mut Vec<u8>| {
-        Err("disk full")
-    });
+    let mut writer = StreamingWriter::new(PageSize::DEFAULT, |_: &mut Vec<u8>| Err("disk full"));
     writer.at_least = 1;
     writer.bucket(b"b").unwrap();
     writer.row(b"a", &[0; 4000]).unwrap();
@@ -215,28 +213,6 @@ proptest! {
     #[test]
     fn database_round_trips(rows in any_rows(), power in 0..7_u32) {
         prop_assert_eq!(read(&write(&rows, size(1024 << power))), rows);
-    }
-
-    #[test]
-    fn extended_database_has_the_kept_and_the_new_bucket(mut rows in any_rows()) {
-        let mut file = write(&rows, size(1024));
-        let kept = rows.keys().next().cloned().unwrap_or_default();
-        rows.retain(|name, _| *name == kept);
-
-        let mut reader = Reader::open::<WriteError>(file.as_slice()).unwrap();
-        let mut writer = Writer::extending::<_, WriteError>(&mut reader, &kept).unwrap();
-        prop_assert_eq!(writer.offset(), file.len() as u64);
-
-        let added = vec![0xFF; 40];
-        writer.bucket(&added).unwrap();
-        writer.row(b"key", b"new").unwrap();
-        rows.insert(added, [(b"key".to_vec(), b"new".to_vec())].into());
-
-        let metas = writer.finish().metas;
-        prop_assert_eq!(writer.out().len(), 1024, "only the root page is new");
-        file.append(writer.out());
-        file[..metas.len()].copy_from_slice(&metas);
-        prop_assert_eq!(rows_and_bytes_in_use(&file).0, rows);
     }
 }
 

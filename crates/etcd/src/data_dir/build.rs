@@ -1,15 +1,11 @@
 //! Builds a new data directory next to the one that it may replace.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::Write as _;
-use std::os::unix::fs::{
-    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
-};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use druid_common::files::scratch::{Scratch, Volume};
-use druid_common::os;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::Identity;
 use druid_etcd_format::data_dir::snap_file::restore_snap;
@@ -64,7 +60,6 @@ impl Part {
 
 /// Creating the build directory is retried, because a concurrent cleanup may delete it.
 const MAX_CREATE_ATTEMPTS: usize = 3;
-const FILE_MODE: u32 = 0o600;
 
 impl DataDir {
     /// Starts a build, after removing the leftovers of interrupted builds.
@@ -194,36 +189,6 @@ impl PartialDataDir {
         &self.database
     }
 
-    /// Returns whether [`Self::adopt_database`] accepts a scratch file in `directory`. That requires a parent of the data
-    /// directory on the same mount, and a file system that supports `O_TMPFILE`.
-    pub fn can_adopt_from(&self, directory: &Path) -> Result<bool, DataDirError> {
-        // A file keeps the group and the SELinux label of the directory in which it was created.
-        if !self.part.path.starts_with(directory) {
-            return Ok(false);
-        }
-
-        let probe = self.part.path.join("link-probe");
-        let is_linked = Scratch::new(directory, Volume::Idle)
-            .is_ok_and(|scratch| os::link_unnamed(scratch.file(), &probe).is_ok());
-
-        if is_linked {
-            fs::remove_file(&probe).map_err(DataDirError::io(&probe))?;
-        }
-        Ok(is_linked)
-    }
-
-    /// Replaces the database with an unnamed file, without copying it.
-    pub fn adopt_database(&mut self, file: File) -> Result<(), DataDirError> {
-        let path = database_of(&self.part.path);
-        file.set_permissions(Permissions::from_mode(FILE_MODE))
-            .map_err(DataDirError::io(&path))?;
-
-        fs::remove_file(&path).map_err(DataDirError::io(&path))?;
-        os::link_unnamed(&file, &path).map_err(|errno| DataDirError::errno(&path, errno))?;
-        self.database = file;
-        Ok(())
-    }
-
     /// Records that the store's revisions up to `last` were skipped deliberately.
     pub fn leave_in_store(&self, last: Revision) -> Result<(), DataDirError> {
         let path = self.part.path.join(LEFT_IN_STORE);
@@ -277,7 +242,7 @@ fn create_file(path: &Path) -> Result<File, DataDirError> {
         .read(true)
         .write(true)
         .create_new(true)
-        .mode(FILE_MODE)
+        .mode(0o600)
         .open(path);
     file.map_err(DataDirError::io(path))
 }

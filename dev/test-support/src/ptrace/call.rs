@@ -1,16 +1,13 @@
 //! Decodes the pending system call of a stopped thread, and the file that it changes.
 
 use std::fs::{self, File};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::libc;
 use nix::unistd::Pid;
 
 use super::Call;
-
-/// Stands for the name of a file that was created without one, and linked later.
-pub const LINKED_FILE: &str = "(linked)";
 
 /// A change of a file.
 pub(super) struct Change {
@@ -132,13 +129,7 @@ impl Syscall {
     /// Resolves a descriptor, if it refers to a file or a directory.
     fn open_file(&self, word: usize) -> Option<PathBuf> {
         let link = format!("/proc/{}/fd/{}", self.thread, self.flags(word));
-        let path = fs::read_link(&link).ok().filter(|it| it.is_absolute())?;
-
-        // The descriptor of an unnamed file does not show the name that `linkat` has given it.
-        if is_unnamed(&path) && fs::metadata(link).ok()?.nlink() > 0 {
-            return Some(path.with_file_name(LINKED_FILE));
-        }
-        Some(path)
+        fs::read_link(link).ok().filter(|it| it.is_absolute())
     }
 
     /// Resolves a path relative to the working directory.

@@ -62,7 +62,7 @@ const LARGE_HISTORY_BYTES: u64 = 8 << 20;
 fn warnings(args: &Args, replayed: &Replayed) -> Vec<String> {
     let mut warnings = Vec::from_iter(replayed.time_warning.as_ref().map(ToString::to_string));
     let (report, base) = (&replayed.report, replayed.base.bytes_in_use);
-    let added = replayed.bytes_added_by_deltas();
+    let added = replayed.bytes.saturating_sub(base);
     if report.revision == replayed.point.revision && added > LARGE_HISTORY_BYTES.max(base / 10) {
         warnings.push(format!(
             "the delta snapshots added {} of history, so the database of {} may exceed etcd's quota; --bump-revision \

@@ -139,7 +139,6 @@ impl Scanner<'_> {
                 })
             },
             finish: &|sink| Ok((0, sink.sorter.finish()?)),
-            in_place: None,
         };
         let (replayed, runs) =
             replay_into(&source, &Plan::without_members(), &output, self.progress)?;

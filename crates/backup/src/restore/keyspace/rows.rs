@@ -39,7 +39,6 @@ pub(crate) fn visit_rows<V: RowVisitor>(
     let output = Output {
         open: &open,
         finish: &|sink| Ok((0, sink)),
-        in_place: None,
     };
 
     let (replayed, sink) = replay_into(source, &Plan::without_members(), &output, progress)?;
