@@ -10,6 +10,7 @@ use test_support::docs::{examples::examples, run_in};
 use test_support::etcd::Release;
 use test_support::etcd_gateway as gateway;
 use test_support::snapshotter::Live;
+use test_support::wait::until;
 use test_support::workdir::{druid, json, stderr, stdout};
 
 use super::{column, exits};
@@ -114,7 +115,13 @@ fn deleted_objects_are_found_across_compactions_and_a_gap_is_reported() {
     cluster.delete(&config_map("earlier"));
     cluster.0.once("delta");
 
-    let since = format!("-n shop --deleted-since={}", clock::now());
+    // A full snapshot is dated in whole seconds, so the later ones must not share the second of this time.
+    let start = clock::now();
+    until("the next second has begun", || {
+        clock::now().as_second() > start.as_second()
+    });
+
+    let since = format!("-n shop --deleted-since={start}");
     let changed = put("settings");
     let brief = put("brief");
     let recreated = put("recreated");

@@ -36,6 +36,16 @@ fn not_refused(answer: &Answer) {
     }
 }
 
+/// Both writers can store a delta under the same name. If it shrinks between a listing and a read, that attempt fails.
+async fn retry_once(request: impl AsyncFn() -> Answer) -> Answer {
+    match request().await {
+        Answer::Refused(denial) if denial.to_string().contains("bytes in the listing") => {
+            request().await
+        }
+        answer @ (Answer::Taken(_) | Answer::Nothing | Answer::Refused(_)) => answer,
+    }
+}
+
 async fn write(etcd: &Client, round: usize) {
     for n in 0..150 {
         let (key, value) = (format!("k{}", n % 30), vec![b'v'; round + n]);
@@ -53,9 +63,9 @@ async fn concurrent_writers_leave_a_complete_store() {
     let (new, new_task) = writer(&second, &root, "new").await;
     let both = async |handle: &SnapshotterHandle| {
         for round in 0..4 {
-            not_refused(&handle.delta(TIMEOUT).await);
+            not_refused(&retry_once(async || handle.delta(TIMEOUT).await).await);
             if round % 2 == 0 {
-                not_refused(&handle.full(false, TIMEOUT).await);
+                not_refused(&retry_once(async || handle.full(false, TIMEOUT).await).await);
             }
         }
     };
@@ -70,7 +80,7 @@ async fn concurrent_writers_leave_a_complete_store() {
         tokio::time::sleep(Duration::from_millis(5)).await;
         old.set_leadership(Leadership::Follower).await;
     };
-    let (answer, ()) = tokio::join!(old.full(false, TIMEOUT), deposed);
+    let (answer, ()) = tokio::join!(retry_once(async || old.full(false, TIMEOUT).await), deposed);
     not_refused(&answer);
     write(&second, 400).await;
     let last = second.put(b"last", b"1", None, D).await.unwrap();
