@@ -160,7 +160,7 @@ fn plan_shows_size_duration_and_data_loss() {
 }
 
 #[test]
-fn estimate_uses_the_measured_rate() {
+fn estimate_is_the_measured_time_with_a_margin() {
     let of = |suffix: &str, size: u64| {
         let mut listing = reported(&[], Some(size));
         listing["fullSnapshot"]["snapName"] =
@@ -173,17 +173,19 @@ fn estimate_uses_the_measured_rate() {
         estimate.seconds
     };
     assert_eq!(
-        [0, 15_000_000, 15_000_001].map(|size| of(".gz", size)),
+        [0, 20_000_000, 20_000_001].map(|size| of(".gz", size)),
         [1, 1, 2]
     );
 
     let benchmarks = include_str!("../../../../BENCHMARKS.md");
-    let (_, row) = benchmarks.split_once("| Restore, S3 | ").unwrap();
+    let (_, row) = benchmarks
+        .split_once("| Restore, Local, with deltas and a bump | ")
+        .unwrap();
     let measured: u64 = row.split_once('.').unwrap().0.parse().unwrap();
-    for (suffix, size) in [("", 1 << 30), (".gz", 215_000_000), (".age", 215_000_000)] {
+    for (suffix, size) in [("", 1 << 30), (".gz", 223_000_000), (".age", 223_000_000)] {
         let estimated = of(suffix, size);
         assert!(
-            estimated.abs_diff(measured) <= measured / 4,
+            (measured * 3 / 2..=measured * 4).contains(&estimated),
             "{suffix}: estimated {estimated} s, measured {measured} s"
         );
     }

@@ -5,9 +5,10 @@ use druid_backup_core::names::{Name, Suffix};
 use druid_operator_core::ops_task::Link;
 use serde::Serialize;
 
-/// The rate of the restore from S3 in `BENCHMARKS.md`, rounded.
-const DATABASE_BYTES_PER_SECOND: u64 = 75_000_000;
-/// How well the benchmark's Kubernetes-like objects compress.
+/// About half the rate of the restore with a bump in `BENCHMARKS.md`, which is how a sidecar restores. The margin is for
+/// network volumes and for CPUs without SHA extensions.
+const DATABASE_BYTES_PER_SECOND: u64 = 100_000_000;
+/// How well the benchmark's objects in JSON compress. With encrypted values, the estimate is too long.
 const COMPRESSION_RATIO: u64 = 5;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
