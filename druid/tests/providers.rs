@@ -573,7 +573,7 @@ fn check_store_fails_if_the_newest_backup_has_a_gap() {
 }
 
 #[test]
-#[ignore = "benchmark: see BENCHMARKS.md"]
+#[ignore = "benchmark: see docs/development.md"]
 fn upload_with_latency() {
     let (etcd, server) = (
         Cluster::start(&[V3_5_27]),

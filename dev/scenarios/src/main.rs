@@ -63,7 +63,7 @@ enum Bench {
     ///
     /// Compares druid with etcdctl and with a plain write, on Kubernetes-like data, with a Local store and an S3 server.
     /// Also runs the workloads that etcd-backup-restore was measured with. Builds etcdctl and etcdutl with Go, and installs
-    /// Debian's age. Takes about three hours and 50 GB of disk; `--mib 1024` takes half an hour. Prints tables for BENCHMARKS.md.
+    /// Debian's age. Takes one to three hours and 50 GB of disk; `--mib 1024` takes a quarter of that time. Prints tables for BENCHMARKS.md.
     Backup(bench::backup::Backup),
     /// Measure the write gaps during a sidecar's snapshot, verification, hash and restore test
     ///

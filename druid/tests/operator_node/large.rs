@@ -35,7 +35,7 @@ fn three_members_of_2_gib_are_upgraded_and_rolled_back() {
 }
 
 #[test]
-#[ignore = "a benchmark, see BENCHMARKS.md"]
+#[ignore = "a benchmark, see docs/development.md"]
 fn single_member_of_6_gib_is_upgraded_and_rolled_back() {
     upgrade_and_roll_back(1, 6 << 30);
 }

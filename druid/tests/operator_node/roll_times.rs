@@ -97,7 +97,7 @@ fn until_all_say(ns: &Namespace, what: &str) -> Instant {
 }
 
 #[test]
-#[ignore = "a benchmark, see BENCHMARKS.md"]
+#[ignore = "a benchmark, see docs/development.md"]
 fn in_place_beside_replacement() {
     let ns = Namespace::new(Operator::shared().unwrap(), "in-place-timed");
     ns.ready("main", &ns.spec("main"));

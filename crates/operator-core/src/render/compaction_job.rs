@@ -36,7 +36,7 @@ pub(crate) enum Compactor {
 impl Compactor {
     fn default_memory(self) -> Quantity {
         match self {
-            // Enough for five million keys, which is more than twice the Kubernetes objects that fill the default quota.
+            // Enough for four million keys, which is about twice the Kubernetes objects that fill the default quota.
             Self::Druid => Quantity::binary(256 << 20),
             // etcd-backup-restore replays the deltas in an embedded etcd.
             Self::Unknown => Quantity::binary(3 << 30),
