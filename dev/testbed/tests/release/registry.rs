@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use tempfile::TempDir;
 use test_support::druid_binary;
-use testbed::cluster::Node;
+use testbed::cluster::{Node, ports};
 use testbed::relay::{Mode, Relay};
 use xtask::command::succeed;
 
@@ -37,12 +37,17 @@ impl Registry {
 
     fn start() -> Self {
         // A static is never dropped, so the shell cleans up when the exit of the tests closes its stdin.
-        let serve = r#""$0" registry serve --address=127.0.0.1:0 & exec 2>&-; read -r _; kill -9 $!; rm -rf "$1""#;
+        let serve =
+            r#""$0" registry serve --address="$2" & exec 2>&-; read -r _; kill -9 $!; rm -rf "$1""#;
         let directory = tempfile::tempdir().unwrap();
+        // Each node listens on the same port, where a client could already be using an ephemeral one.
+        let [port] = ports::free().unwrap();
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let mut process = Command::new("sh")
             .args(["-c", serve])
             .arg(tools().join("crane"))
             .arg(directory.path())
+            .arg(address.to_string())
             .stdin(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
@@ -50,10 +55,10 @@ impl Registry {
         let mut log = BufReader::new(process.stderr.take().unwrap()).lines();
         let first = log.next().unwrap().unwrap();
         std::thread::spawn(|| log.for_each(drop));
-        let (_, port) = first.split_once("serving on port ").unwrap();
+        assert!(first.contains("serving on port "), "{first}");
         Self {
             _process: process,
-            address: (Ipv4Addr::LOCALHOST, port.parse().unwrap()).into(),
+            address,
             directory,
         }
     }
