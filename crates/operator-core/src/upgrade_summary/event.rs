@@ -40,13 +40,23 @@ impl UpgradeSummary {
             | StatusPhase::Finalizing => (began, false, "Started"),
         };
         let direction = self.status.direction.as_deref().unwrap_or_default();
-        let of = |it: &Option<String>| it.clone().unwrap_or_default();
-        let (from, to) = (of(&self.status.from), of(&self.status.to));
         happened.then(|| Event {
             warning,
             reason: format!("{direction}{what}"),
-            message: format!("from {from} to {to}: {}", self.message),
+            message: self.event_message(),
         })
+    }
+
+    fn event_message(&self) -> String {
+        // Withdrawing a refused change starts an attempt in the opposite direction, which has nothing to do.
+        let is_touched = self.status.record.as_ref().is_some_and(|it| it.touched);
+        if self.phase == StatusPhase::Succeeded && !is_touched {
+            return format!("{}; this attempt restarted no member", self.message);
+        }
+
+        let from = self.status.from.as_deref().unwrap_or_default();
+        let to = self.status.to.as_deref().unwrap_or_default();
+        format!("from {from} to {to}: {}", self.message)
     }
 }
 

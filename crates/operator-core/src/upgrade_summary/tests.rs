@@ -232,6 +232,35 @@ fn rollback_is_reported_like_an_upgrade() {
 }
 
 #[test]
+fn withdrawn_rollback_is_not_described_as_a_version_change() {
+    let last_event = |walk: &Walk| {
+        let decision = decide(&walk.want, &walk.record, &walk.seen, walk.now);
+        let summary = summarize(&decision, &walk.seen, None, None, walk.now).unwrap();
+        summary.event(None).unwrap().message
+    };
+    let mut walk = up();
+    walk.run();
+    assert_eq!(
+        last_event(&walk),
+        "from 3.4.34 to 3.5.27: all members run 3.5.27"
+    );
+
+    let healthy = walk.seen.clone();
+    walk.seen.silent(2);
+    walk.want = want(OLD);
+    walk.run();
+    assert_eq!(walk.events.last().unwrap(), "RollbackRefused");
+
+    walk.seen = healthy;
+    walk.want = want(NEW);
+    walk.run();
+    assert_eq!(
+        last_event(&walk),
+        "all members run 3.5.27; this attempt restarted no member"
+    );
+}
+
+#[test]
 fn cluster_without_an_attempt_has_no_summary() {
     let decision = decide(
         &want(OLD),
