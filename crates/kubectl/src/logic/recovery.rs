@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use druid_api::{EtcdOpsTask, EtcdOpsTaskConfig, RecoverFromQuorumLoss, RestoreConfig, names};
 
-use super::task::{TaskSummary, task};
+use super::task::{is_finished, task};
 
 /// Builds a recovery task with the confirmation annotation.
 pub fn recovery_task(etcd: &str, wanted: RecoverFromQuorumLoss) -> EtcdOpsTask {
@@ -38,15 +38,8 @@ pub fn unfinished_restore<'a>(etcd: &str, tasks: &'a [EtcdOpsTask]) -> Option<&'
         .iter()
         .filter(|task| task.spec.etcd_name.as_deref() == Some(etcd))
         .filter(|task| task.spec.config.restore.is_some())
-        .find(|task| is_unfinished(task))?
+        .find(|task| !is_finished(task))?
         .metadata
         .name
         .as_deref()
-}
-
-fn is_unfinished(task: &EtcdOpsTask) -> bool {
-    match TaskSummary::of(task) {
-        TaskSummary::Unseen | TaskSummary::Going(_) => true,
-        TaskSummary::Succeeded(_) | TaskSummary::Ended(_) => false,
-    }
 }

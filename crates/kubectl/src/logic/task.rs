@@ -78,6 +78,12 @@ impl TaskSummary {
     }
 }
 
+/// Returns whether the task has reached a final state. A state that this version does not know is not final.
+pub(super) fn is_finished(task: &EtcdOpsTask) -> bool {
+    let state = task.status.as_ref().and_then(|it| it.state.as_deref());
+    state.and_then(State::parse).is_some_and(State::is_end)
+}
+
 fn taken(snapshot: &TaskSnapshot) -> Lines {
     let size = snapshot.size.map(|it| format!("{it} bytes"));
     let revision = snapshot.revision.to_string();

@@ -1,13 +1,13 @@
 //! Checks the recovery instructions in member Leases, and whether their tasks are still running.
 
 use druid_api::EtcdOpsTask;
-use druid_operator_core::ops_task::State;
 use druid_operator_core::status::Lookup;
 use druid_sidecar_core::recovery::Instruction;
 use druid_upgrade::etcd::cluster::Answered;
 
 use super::finding::{EvidenceSource, Finding, OrderingTask};
 use super::{DoctorInputs, Gap};
+use crate::logic::task::is_finished;
 
 /// Returns the findings and gaps, sorted by Lease name.
 pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, EvidenceSource)>, Vec<Gap>) {
@@ -58,9 +58,9 @@ fn ordering_task(observed: &DoctorInputs, reported: &Instruction) -> Answered<Or
         return Answered::Known(OrderingTask::Gone);
     };
     let name = task.metadata.name.clone().unwrap_or_default();
-    let state = task.status.as_ref().and_then(|it| it.state.as_deref());
-    Answered::Known(match state.and_then(State::parse) {
-        Some(State::Succeeded | State::Failed | State::Rejected) => OrderingTask::Over(name),
-        Some(State::Pending | State::InProgress) | None => OrderingTask::UnderWay(name),
+    Answered::Known(if is_finished(task) {
+        OrderingTask::Over(name)
+    } else {
+        OrderingTask::UnderWay(name)
     })
 }

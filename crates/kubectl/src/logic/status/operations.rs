@@ -65,10 +65,7 @@ pub(super) fn are_sources_readable(observed: &DoctorInputs) -> bool {
 
 fn task(row: &TaskRow) -> Option<Operation> {
     let state = row.state.as_deref().unwrap_or(State::Pending.word());
-    if matches!(
-        State::parse(state),
-        Some(State::Succeeded | State::Failed | State::Rejected)
-    ) {
+    if State::parse(state).is_some_and(State::is_end) {
         return None;
     }
 
