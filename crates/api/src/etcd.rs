@@ -249,6 +249,12 @@ impl Etcd {
             .is_some_and(|status| *status != default)
     }
 
+    /// Returns whether an operator has applied the latest spec. The members may still be restarting for it.
+    pub fn is_spec_observed(&self) -> bool {
+        let status = self.status.as_ref();
+        status.and_then(|it| it.observed_generation) == self.metadata.generation
+    }
+
     pub fn bootstrap_phase(&self) -> Option<BootstrapPhase> {
         Some(self.status.as_ref()?.bootstrap.as_ref()?.phase())
     }

@@ -46,7 +46,7 @@ pub use etcd_object::EtcdObject;
 pub use list::{Row, list};
 pub use maintenance::{CompactTo, maintenance_task};
 pub use preflight::{PreflightInputs, PreflightReport, UpgradeBlocker, judge};
-pub use progress::{Changes, Progress, bars};
+pub use progress::{Changes, LatestSpec, Progress, bars};
 pub use reconciliation::{Reconciliation, ReconciliationState, reconciliations};
 pub use recovery::{recovery_task, restore_task, unfinished_restore};
 pub use replacement::replacement_task;

@@ -188,7 +188,7 @@ fn unmet_condition(etcd: &Etcd, kind: Kind) -> Option<String> {
 
 /// Describes an operation in progress or a health problem, if any.
 pub(super) fn busy(etcd: &Etcd) -> Option<String> {
-    if etcd.status.as_ref().and_then(|it| it.observed_generation) != etcd.metadata.generation {
+    if !etcd.is_spec_observed() {
         return Some("the latest spec change is not reconciled".to_owned());
     }
     let kinds = [

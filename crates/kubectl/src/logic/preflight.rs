@@ -195,9 +195,7 @@ impl PreflightReport {
                     .to_owned(),
             );
         }
-        let seen = status.observed_generation;
-        let generation = etcd.metadata.generation;
-        if etcd.has_written_status() && seen.unwrap_or(0) < generation.unwrap_or(0) {
+        if etcd.has_written_status() && !etcd.is_spec_observed() {
             self.warnings.push(format!(
                 "the operator has not reconciled the latest spec change (annotate the Etcd with {}={})",
                 names::OPERATION,

@@ -39,9 +39,8 @@ pub struct Progress {
     /// Whether the current halt is acknowledged.
     pub acknowledged: bool,
     pub paused: bool,
-    /// The generation of the spec, if the operator has yet to apply it, for example because it is still checking the images.
     #[serde(skip)]
-    pub pending_generation: Option<i64>,
+    pub latest_spec: LatestSpec,
     pub attempt: Option<i64>,
     pub members_done: usize,
     pub members: Vec<UpgradeMember>,
@@ -54,6 +53,25 @@ pub struct Progress {
     /// The parse error, if the object is invalid.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unreadable: Option<String>,
+}
+
+/// Whether the operator has applied the latest spec.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LatestSpec {
+    #[default]
+    Applied,
+    /// For example, the change awaits approval, or the operator is still checking the images.
+    Pending,
+}
+
+impl LatestSpec {
+    fn from_etcd(etcd: &Etcd) -> Self {
+        if etcd.is_spec_observed() {
+            Self::Applied
+        } else {
+            Self::Pending
+        }
+    }
 }
 
 impl Progress {
@@ -110,7 +128,7 @@ impl Progress {
             halted: shown.is_some_and(StatusPhase::is_halted),
             acknowledged: attempt.is_some_and(|it| is_acknowledged(etcd, it)),
             paused,
-            pending_generation: pending_generation(etcd),
+            latest_spec: LatestSpec::from_etcd(etcd),
             attempt,
             members_done: count(&members, "Replaced"),
             members,
@@ -163,9 +181,9 @@ impl Progress {
             });
         }
         // The previous success would otherwise look like the result of the latest request.
-        if self.pending_generation.is_some() && self.is(StatusPhase::Succeeded) {
+        if self.latest_spec == LatestSpec::Pending && self.is(StatusPhase::Succeeded) {
             notes.push(format!(
-                "this result precedes the latest spec change; to see why: kubectl druid status {name} -n {namespace}"
+                "the latest spec change is not applied yet; to see why: kubectl druid status {name} -n {namespace}"
             ));
         }
         if self.halted && self.acknowledged {
@@ -236,12 +254,6 @@ pub(super) fn bar(done: usize, under_way: usize, all: usize) -> String {
     bar.push_str(&"\u{2591}".repeat(BAR_WIDTH - half));
     let _ = write!(bar, " {done}/{all}");
     bar
-}
-
-fn pending_generation(etcd: &Etcd) -> Option<i64> {
-    let observed = etcd.status.as_ref()?.observed_generation?;
-    let generation = etcd.metadata.generation?;
-    (observed < generation).then_some(generation)
 }
 
 fn count(members: &[UpgradeMember], phase: &str) -> usize {

@@ -47,8 +47,7 @@ impl ReconciliationState {
         if asked.into_iter().any(is_asked) {
             return Self::Asked;
         }
-        let status = etcd.status.as_ref();
-        if status.and_then(|it| it.observed_generation) < etcd.metadata.generation {
+        if !etcd.is_spec_observed() {
             return Self::Behind;
         }
         // The operator creates no pods in this case.

@@ -43,9 +43,7 @@ impl Takeover {
             Ok(etcd) => {
                 it.blockers
                     .extend(Spec::problems(etcd).iter().map(Diagnostic::with_remedy));
-                if etcd.status.as_ref().and_then(|it| it.observed_generation)
-                    == etcd.metadata.generation
-                {
+                if etcd.is_spec_observed() {
                     it.warnings.extend(busy(etcd));
                 } else if etcd.status.as_ref().is_some_and(Pruning::has_reported_loss) {
                     it.warnings.push("the CRD has pruned fields of the manifest; see the condition AllFieldsStored".to_owned());

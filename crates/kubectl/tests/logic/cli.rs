@@ -289,7 +289,7 @@ fn upgrade_status_shows_progress_and_blockers() {
 }
 
 #[test]
-fn upgrade_status_marks_a_success_that_precedes_the_latest_spec() {
+fn upgrade_status_notes_a_pending_spec_beside_a_success() {
     let shown = |generation: i64| {
         let mut etcd = with("main", upgrade("Succeeded", None, "", ["done"; 3]));
         etcd["metadata"]["generation"] = json!(generation);
@@ -297,8 +297,8 @@ fn upgrade_status_marks_a_success_that_precedes_the_latest_spec() {
         bars(&all, now(), Colours::Off).to_string()
     };
 
-    assert!(!shown(1).contains("precedes the latest spec change"));
-    assert!(shown(2).contains("precedes the latest spec change"));
+    assert!(!shown(1).contains("the latest spec change is not applied yet"));
+    assert!(shown(2).contains("the latest spec change is not applied yet"));
 }
 
 #[test]

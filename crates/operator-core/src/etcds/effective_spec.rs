@@ -37,7 +37,7 @@ pub fn effective_spec(etcd: &Etcd, approved: bool) -> Result<EffectiveSpec, Spec
         || is_reconcile_requested(etcd)
         || observed.is_none()
         // An applied spec stays approved, so that drift is corrected.
-        || observed == etcd.metadata.generation
+        || etcd.is_spec_observed()
         || status.is_some_and(|it| it.observed_spec.is_some() && it.observed_spec == observed_spec(&latest).ok());
     let newest = Spec::parse(etcd);
     let problems = match &newest {

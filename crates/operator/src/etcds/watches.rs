@@ -184,7 +184,7 @@ impl CachedObject for WatchedEtcd {
 fn urgency(etcd: &Etcd) -> Urgency {
     let status = etcd.status.as_ref();
     let upgrade = status.and_then(|it| it.upgrade.as_ref());
-    let is_observed = status.is_some_and(|it| it.observed_generation == etcd.metadata.generation);
+    let is_observed = etcd.is_spec_observed();
     let is_requested = is_reconcile_requested(etcd) || etcd.metadata.deletion_timestamp.is_some();
     let is_not = |kind| {
         status

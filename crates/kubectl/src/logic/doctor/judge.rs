@@ -587,8 +587,7 @@ impl Judge {
             );
             return;
         }
-        let seen = etcd.status.as_ref().and_then(|it| it.observed_generation);
-        if etcd.has_written_status() && seen < etcd.metadata.generation {
+        if etcd.has_written_status() && !etcd.is_spec_observed() {
             self.add(
                 Finding::NotReconciled,
                 EvidenceSource::Field("status.observedGeneration"),

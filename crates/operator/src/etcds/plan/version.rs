@@ -57,14 +57,11 @@ impl<'a> VersionInputs<'a> {
     /// Returns the template of the update revision, as far as it is known before the spec is applied.
     pub(crate) fn current_template(&self) -> Result<MemberTemplate, serde_json::Error> {
         let update_revision = self.observed.objects.update_revision();
-        let status = self.etcd.status.as_ref();
-        let is_reconciled =
-            status.and_then(|status| status.observed_generation) == self.etcd.metadata.generation;
 
         let template = match update_revision.and_then(|revision| self.revisions.0.get(revision)) {
             Some(recorded) => recorded.template.clone(),
             // After a takeover, the StatefulSet matches the spec only if this generation was reconciled.
-            None if is_reconciled => self
+            None if self.etcd.is_spec_observed() => self
                 .revisions
                 .template_hash(&self.state.tls.template_spec(self.etcd))?,
             None => TemplateHash("unknown".to_owned()),
