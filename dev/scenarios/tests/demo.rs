@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use test_support::docs::example;
 use test_support::named_cluster::Named;
 use testbed::deploy::{self, NAME, NAMESPACE};
+use testbed::image;
 
 const PAGE: &str = "development.md";
 const OLD: Version = Version::new(3, 4, 34);
@@ -210,8 +211,18 @@ fn helm(cluster: &Named, args: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Loads the images that an external cluster would pull for the demo from its registry.
+fn load_registry_images(cluster: &Named, directory: &Path) {
+    let [old, new] = image::RELEASES;
+    let archive = directory.join("registry.tar");
+    image::druid(&druid(), &[old, new, image::OPERATOR_RELEASE], &archive).unwrap();
+    testbed::cluster::cli::load(Some(&cluster.0.parse().unwrap()), &archive).unwrap();
+}
+
 /// Runs the demo as on an external cluster: with a kubeconfig, an existing Helm release and a custom Etcd.
 fn on_an_external_cluster(cluster: &Named, directory: &Path) {
+    load_registry_images(cluster, directory);
+
     let kept = "operatorConfig.logging.logLevel=debug";
     let install = ["install", NAME, deploy::CHART, "--create-namespace"];
     helm(cluster, &[&install[..], &["--set", kept]].concat());
