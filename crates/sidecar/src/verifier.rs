@@ -232,7 +232,13 @@ impl Verifier {
 
         let plan = Plan::without_members().compacted(None);
         let meter = Meter::new(Channel::Log);
-        let replayed = database::replay(&source, &plan, into.file(), &BesideEtcd(&meter));
+        let replayed = database::replay(
+            &source,
+            &plan,
+            into.file(),
+            &self.spool,
+            &BesideEtcd(&meter),
+        );
         let replayed = replayed.map_err(|error| match error {
             RestoreError::Refused(refusal) => NoSnapshot::Damaged(BackupDamage::Refused(refusal)),
             RestoreError::Store(_) | RestoreError::Disk { .. } | RestoreError::Plan(_) => {

@@ -58,15 +58,13 @@ pub fn compact(
         (source.runtime, source.location, source.listing.timeline());
     compaction::admit(source.listing.timelines(), timeline.id, writer, now)?;
     let created = UnixSeconds::of(now).ok_or(CompactError::Unnameable(now))?;
-    let disk = |error| RestoreError::Disk {
-        path: source.spool.to_owned(),
-        source: error,
-    };
+    let disk = RestoreError::in_directory(source.spool);
     let file = tempfile::tempfile_in(source.spool).map_err(disk)?;
     let replayed = database::replay(
         source,
         &Plan::without_members().compacted(None),
         &file,
+        source.spool,
         progress,
     )?;
     if timeline.is_unclaimed() {

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::num::{NonZeroU32, NonZeroU64};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use druid_backup_core::listing::Listing;
 use druid_backup_core::replay::{Bump, Plan};
@@ -107,7 +107,13 @@ pub fn restore(
     if let Some(amount) = options.bump {
         plan = plan.compacted(Some(Bump::By(amount)));
     }
-    let replayed = replay_verified(source, &plan, building.database(), progress)?;
+    let replayed = replay_verified(
+        source,
+        &plan,
+        building.database(),
+        into.same_volume(),
+        progress,
+    )?;
 
     // Record the revisions that were deliberately omitted, or the sidecar would restore them at startup.
     if let Some(newest) = newest_stored_revision(source.listing, replayed.point.timeline)
@@ -152,17 +158,17 @@ pub(super) fn replay_verified(
     source: &RestoreSource<'_>,
     plan: &Plan,
     into: &File,
+    directory: &Path,
     progress: &dyn Observer,
 ) -> Result<Replayed, RestoreDirError> {
     let replay_and_verify = || {
-        let replayed = database::replay(source, plan, into, progress)?;
+        let replayed = database::replay(source, plan, into, directory, progress)?;
         verify_database(&reader(into)?, replayed.report.revision, progress)
             .map_err(RestoreDirError::ReadBack)?;
         Ok(replayed)
     };
-    writeback::during(into, replay_and_verify, |error| {
-        RestoreError::output(error).into()
-    })
+    let sync_error = RestoreError::in_directory(directory);
+    writeback::during(into, replay_and_verify, |error| sync_error(error).into())
 }
 
 pub(super) fn reader(database: &File) -> Result<FileAt, RestoreDirError> {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::path::{Path, PathBuf};
 
 use druid_backup_core::auth::{AuthState, StoredUsers, UserNames};
 use druid_backup_core::listing::{Chain, Listing};
@@ -65,27 +66,28 @@ pub enum RestoreError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("{}: {source}; free disk space, or specify another directory", path.display())]
-    Disk {
-        path: std::path::PathBuf,
-        source: io::Error,
-    },
+    Disk { path: PathBuf, source: io::Error },
     #[error(transparent)]
     Plan(PlanError),
 }
 
 impl RestoreError {
-    /// Wraps a failure to write the new database.
-    pub fn output(source: io::Error) -> Self {
-        let path = "the new database".into();
-        Self::Disk { path, source }
+    /// Wraps failures of the files in `directory`.
+    pub(crate) fn in_directory(directory: &Path) -> impl Fn(io::Error) -> Self + Copy {
+        move |source| Self::Disk {
+            path: directory.to_owned(),
+            source,
+        }
     }
 }
 
-/// Replays the chain to the target into a file, which is truncated first.
+/// Replays the chain to the target into a file, which is truncated first. Errors name `directory`, because the file
+/// may have no name.
 pub fn replay(
     source: &RestoreSource<'_>,
     plan: &Plan,
     into: &File,
+    directory: &Path,
     progress: &dyn Observer,
 ) -> Result<Replayed, RestoreError> {
     let open = || into.set_len(0).map(|()| into_file(into, progress.volume()));
@@ -94,6 +96,7 @@ pub fn replay(
         source,
         plan,
         &Output {
+            directory,
             open: &open,
             finish: &finish,
         },
@@ -104,6 +107,8 @@ pub fn replay(
 
 /// The destination of a replay.
 pub(crate) struct Output<'a, K, T> {
+    /// The directory in which the sink writes.
+    pub(crate) directory: &'a Path,
     /// Returns an empty sink for each attempt.
     pub(crate) open: &'a dyn Fn() -> io::Result<K>,
     /// Completes the sink after its last row. Returns the number of bytes written, and the result.
@@ -159,11 +164,12 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
         ..source.clone()
     };
 
+    let output_error = RestoreError::in_directory(output.directory);
     let mut known = ReadSoFar::default();
     let mut evidence = Evidence::new(source.runtime, source.location, source.spool, &mut known);
     loop {
         // The volume may not have room for an abandoned attempt beside the next download.
-        let sink = (output.open)().map_err(RestoreError::output)?;
+        let sink = (output.open)().map_err(output_error)?;
         let step = request.next(evidence.known)?;
         let is_comparison = matches!(step, RestoreStep::Read(Read::Compare(_)));
         let outcome = match step {
@@ -194,7 +200,7 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
             Err(ReplayFailure::Object(key, error)) => {
                 record_corruption(evidence.known, *key, error, source, progress)?;
             }
-            Err(ReplayFailure::Output(error)) => return Err(RestoreError::output(error)),
+            Err(ReplayFailure::Output(error)) => return Err(output_error(error)),
             Err(ReplayFailure::Plan(error)) => return Err(RestoreError::Plan(error)),
         }
     }
@@ -309,18 +315,16 @@ fn record_corruption(
     source: &RestoreSource<'_>,
     progress: &dyn Observer,
 ) -> Result<(), RestoreError> {
+    let spool_error = RestoreError::in_directory(source.spool);
     match error {
         ReadError::Damaged(why) => {
             progress
                 .observe(Progress::Damaged(&key, &why))
-                .map_err(RestoreError::output)?;
+                .map_err(spool_error)?;
             known.damaged.insert(key, why);
             Ok(())
         }
         ReadError::Store(error) => Err(error.into()),
-        ReadError::Spool(error) => Err(RestoreError::Disk {
-            path: source.spool.to_owned(),
-            source: error,
-        }),
+        ReadError::Spool(error) => Err(spool_error(error)),
     }
 }

@@ -132,7 +132,13 @@ pub fn restore(
     };
 
     let building = into.begin().map_err(RestoreDirError::from)?;
-    let replayed = data_dir::replay_verified(source, &plan, building.database(), progress)?;
+    let replayed = data_dir::replay_verified(
+        source,
+        &plan,
+        building.database(),
+        into.same_volume(),
+        progress,
+    )?;
     fork.limits.require_runnable(&replayed)?;
 
     // A volume that is too small must fail the restore before the store changes.

@@ -3,6 +3,7 @@
 mod agreement;
 mod cases;
 mod copying;
+mod disk;
 mod etcd;
 mod flips;
 mod forks;
@@ -161,7 +162,7 @@ impl Fixture {
     fn replay(&self, source: &RestoreSource<'_>) -> Result<RestoredDatabase, RestoreError> {
         let plan = Plan::without_members();
         let file = tempfile::tempfile_in(self.root.path()).unwrap();
-        let replayed = database::replay(source, &plan, &file, &Unobserved)?;
+        let replayed = database::replay(source, &plan, &file, self.root.path(), &Unobserved)?;
         Ok(RestoredDatabase { replayed, file })
     }
 

@@ -224,7 +224,8 @@ impl Run<'_> {
             },
             Watchdog::new(self),
         );
-        let replayed = database::replay(&source, &plan, into, &BesideEtcd(&watchdog));
+        let replayed =
+            database::replay(&source, &plan, into, &test.scratch, &BesideEtcd(&watchdog));
         replayed.map_err(|error| match (watchdog.stop.take(), error) {
             (Some(stop), _) => stop,
             (None, RestoreError::Refused(refusal)) => {

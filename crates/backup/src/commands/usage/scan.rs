@@ -131,6 +131,7 @@ impl Scanner<'_> {
             ..source.clone()
         };
         let output = Output {
+            directory: source.spool,
             open: &|| {
                 Ok(VersionSink {
                     chain,
@@ -203,6 +204,7 @@ impl Scanner<'_> {
             return Ok(Vec::new());
         }
 
+        let spool_error = RestoreError::in_directory(source.spool);
         let mut walk = Walk::new(source.listing, None);
         let slices: Vec<Slice> = std::iter::from_fn(|| walk.next_slice())
             .filter(|slice| {
@@ -212,7 +214,7 @@ impl Scanner<'_> {
         let stored_bytes = slices.iter().map(|slice| slice.object.bytes).sum();
         self.progress
             .start_stage("reading earlier delta snapshots", stored_bytes)
-            .map_err(RestoreError::output)?;
+            .map_err(spool_error)?;
 
         let mut sorter = Sorter::new(source.spool);
         let mut missing = Vec::new();
@@ -231,18 +233,17 @@ impl Scanner<'_> {
                 // Garbage collection has deleted the delta since the listing.
                 Err(ReadError::Store(error)) if error.kind == ErrorKind::NotFound => {}
                 Err(ReadError::Store(error)) => return Err(error.into()),
-                Err(ReadError::Spool(error)) => return Err(RestoreError::output(error)),
+                Err(ReadError::Spool(error)) => return Err(spool_error(error)),
             }
             self.progress
                 .advance(slice.object.bytes.unwrap_or(0))
-                .map_err(RestoreError::output)?;
+                .map_err(spool_error)?;
         }
         if reached < last {
             missing.push(reached + 1..=last);
         }
 
-        self.runs
-            .extend(sorter.finish().map_err(RestoreError::output)?);
+        self.runs.extend(sorter.finish().map_err(spool_error)?);
         Ok(missing)
     }
 }

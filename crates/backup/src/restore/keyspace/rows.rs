@@ -37,6 +37,7 @@ pub(crate) fn visit_rows<V: RowVisitor>(
         })
     };
     let output = Output {
+        directory: source.spool,
         open: &open,
         finish: &|sink| Ok((0, sink)),
     };

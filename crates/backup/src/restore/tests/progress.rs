@@ -109,6 +109,7 @@ fn abort_at_any_event_fails_the_restore_and_blames_no_snapshot() {
                 &source,
                 &Plan::without_members().compacted(None),
                 &file,
+                source.spool,
                 &observer,
             )
         });
