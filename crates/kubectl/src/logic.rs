@@ -25,6 +25,7 @@ pub mod recreate;
 mod replacement;
 mod resources;
 pub mod restore_plan;
+mod role;
 pub mod rollout;
 mod snapshot;
 pub mod status;

@@ -41,8 +41,9 @@ pub use self::cluster::Cluster;
 pub use self::databases::Database;
 pub use self::events::WarningEvent;
 pub use self::finding::{EvidenceSource, Finding, OrderingTask};
-pub use self::members::{Member, Role};
+pub use self::members::Member;
 pub use self::remedy::Act;
+pub use super::role::Role;
 use crate::logic::{EtcdObject, Progress, TaskRow};
 
 /// Every input that takes a request keeps its error, so that no failure looks like a passed check.

@@ -15,27 +15,10 @@ use super::DoctorInputs;
 use super::pod::{self, PodState};
 use crate::logic::age::age;
 use crate::logic::image;
+use crate::logic::role::Role;
 
 /// A member that an upgrade restarted this long ago counts as down. Its node may be lost.
 const MAX_RESTART_TIME: SignedDuration = SignedDuration::from_mins(5);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Role {
-    Leader,
-    Voter,
-    Learner,
-}
-
-impl Role {
-    pub(crate) fn word(self) -> &'static str {
-        match self {
-            Self::Leader => "leader",
-            Self::Voter => "voter",
-            Self::Learner => "learner",
-        }
-    }
-}
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -251,10 +234,8 @@ impl Sources<'_> {
             let leads = leader == name;
             return Answered::Known(if leads { Role::Leader } else { Role::Voter });
         }
-        match known.and_then(|it| it.role.as_deref()) {
-            _ if known.is_some_and(|it| it.reason == "Learner") => Answered::Known(Role::Learner),
-            Some("Leader") => Answered::Known(Role::Leader),
-            Some(_) => Answered::Known(Role::Voter),
+        match known.and_then(Role::from_status) {
+            Some(role) => Answered::Known(role),
             None => Answered::Unknown("not reported by the operator".to_owned()),
         }
     }

@@ -13,6 +13,7 @@ use super::PreflightInputs;
 use super::blocker::UpgradeBlocker;
 use crate::logic::colour::Tone;
 use crate::logic::image;
+use crate::logic::role::Role;
 use crate::logic::table::Cell;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -20,7 +21,11 @@ pub(super) struct Member {
     name: String,
     pod: Option<PodState>,
     version: Option<String>,
-    role: Option<String>,
+    #[serde(skip)]
+    role: Option<Role>,
+    /// The JSON output has the unchanged value from `status.members`.
+    #[serde(rename = "role")]
+    role_in_status: Option<String>,
     status: Option<String>,
     upgrade: Option<String>,
 }
@@ -45,7 +50,7 @@ impl Member {
             Cell::plain(&self.name),
             pod,
             Cell::known(self.version.as_deref()),
-            Cell::known(self.role.as_deref()),
+            Cell::known(self.role.map(Role::word)),
             Cell::known(self.status.as_deref()),
             Cell::known(self.upgrade.as_deref()),
         ]
@@ -69,7 +74,8 @@ pub(super) fn members(etcd: &Etcd, status: &EtcdStatus, pods: &Lookup<Vec<Pod>>)
     }
     for known in status.members.iter().flatten() {
         of(&known.name, &|member| {
-            member.role.clone_from(&known.role);
+            member.role = Role::from_status(known);
+            member.role_in_status.clone_from(&known.role);
             member.status = Some(known.status.clone());
         });
     }

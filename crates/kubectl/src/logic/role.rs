@@ -1,0 +1,32 @@
+//! The raft role of a member, as every table of the plugin shows it.
+
+use druid_api::EtcdMember;
+use serde::Serialize;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Role {
+    Leader,
+    Voter,
+    Learner,
+}
+
+impl Role {
+    /// Returns the role in an entry of `status.members`, which reports a learner only as a reason.
+    pub(crate) fn from_status(member: &EtcdMember) -> Option<Self> {
+        if member.reason == "Learner" {
+            return Some(Self::Learner);
+        }
+
+        let is_leader = member.role.as_deref()? == "Leader";
+        Some(if is_leader { Self::Leader } else { Self::Voter })
+    }
+
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::Leader => "leader",
+            Self::Voter => "voter",
+            Self::Learner => "learner",
+        }
+    }
+}
