@@ -22,6 +22,7 @@ struct Walk {
     needs: Needs,
     reported: Vec<UpgradeStatus>,
     events: Vec<String>,
+    last_event_message: String,
     now: Timestamp,
 }
 
@@ -34,6 +35,7 @@ impl Walk {
             needs: Needs::Nothing,
             reported: Vec::new(),
             events: Vec::new(),
+            last_event_message: String::new(),
             now: NOW,
         }
     }
@@ -58,8 +60,10 @@ impl Walk {
         let before = self.reported.last().cloned();
         let reported = summarize(&decision, &self.seen, None, before.as_ref(), self.now);
         if let Some(reported) = reported {
-            let events = reported.event(before.as_ref());
-            self.events.extend(events.map(|event| event.reason));
+            if let Some(event) = reported.event(before.as_ref()) {
+                self.events.push(event.reason);
+                self.last_event_message = event.message;
+            }
             if before.as_ref() != Some(&reported.status) {
                 self.reported.push(reported.status);
             }
@@ -233,15 +237,10 @@ fn rollback_is_reported_like_an_upgrade() {
 
 #[test]
 fn withdrawn_rollback_is_not_described_as_a_version_change() {
-    let last_event = |walk: &Walk| {
-        let decision = decide(&walk.want, &walk.record, &walk.seen, walk.now);
-        let summary = summarize(&decision, &walk.seen, None, None, walk.now).unwrap();
-        summary.event(None).unwrap().message
-    };
     let mut walk = up();
     walk.run();
     assert_eq!(
-        last_event(&walk),
+        walk.last_event_message,
         "from 3.4.34 to 3.5.27: all members run 3.5.27"
     );
 
@@ -255,7 +254,7 @@ fn withdrawn_rollback_is_not_described_as_a_version_change() {
     walk.want = want(NEW);
     walk.run();
     assert_eq!(
-        last_event(&walk),
+        walk.last_event_message,
         "all members run 3.5.27; this attempt restarted no member"
     );
 }
