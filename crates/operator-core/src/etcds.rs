@@ -47,9 +47,7 @@ pub use approval::{Approval, TargetInputs, VersionTarget, has_approval_expired};
 pub use catalog::{Catalog, NoImage};
 pub use conflicts::Conflicts;
 pub use connection::{ClientTls, Connection, SidecarConnection, connection, sidecar_connection};
-pub use effective_spec::{
-    EffectiveSpec, effective_spec, is_reconcile_requested, record_applied_spec,
-};
+pub use effective_spec::{EffectiveSpec, effective_spec};
 pub use failing_sidecars::{MemberEvidence, may_vote, protect_voters};
 pub use hibernation::registered_members;
 pub use pace::{Pace, StatusWrite};

@@ -30,6 +30,7 @@ mod released_messages;
 pub mod render;
 pub mod rollout;
 pub mod secrets;
+pub mod spec_approval;
 pub mod status;
 pub mod tls;
 pub mod upgrade_summary;

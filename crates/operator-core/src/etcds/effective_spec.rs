@@ -1,11 +1,11 @@
 //! Selects the spec to reconcile: the latest spec, or the last applied spec if the latest is unapproved or invalid.
 
-use druid_api::{Etcd, EtcdSpec, EtcdStatus, annotation, names};
-use serde_json::Value;
+use druid_api::{Etcd, EtcdSpec};
 
 use super::sharing::{Role, Stop, stop};
 use crate::arbiter::Activity;
 use crate::render::{Spec, SpecError, SpecErrors, check_tls_change};
+use crate::spec_approval::is_spec_approved;
 use crate::status::auth;
 
 /// The spec that is reconciled.
@@ -31,14 +31,8 @@ pub struct EffectiveSpec {
 /// Fails if the latest spec cannot be parsed and there is no usable earlier spec.
 pub fn effective_spec(etcd: &Etcd, approved: bool) -> Result<EffectiveSpec, SpecErrors> {
     let status = etcd.status.as_ref();
-    let observed = status.and_then(|it| it.observed_generation);
     let latest = etcd.spec_with_encryption();
-    let is_approved = approved
-        || is_reconcile_requested(etcd)
-        || observed.is_none()
-        // An applied spec stays approved, so that drift is corrected.
-        || etcd.is_spec_observed()
-        || status.is_some_and(|it| it.observed_spec.is_some() && it.observed_spec == observed_spec(&latest).ok());
+    let is_approved = approved || is_spec_approved(etcd);
     let newest = Spec::parse(etcd);
     let problems = match &newest {
         Ok(spec) => spec.pods.as_ref().err().cloned(),
@@ -161,16 +155,6 @@ impl EffectiveSpec {
     }
 }
 
-/// Returns whether the Etcd has the reconcile annotation.
-pub fn is_reconcile_requested(etcd: &Etcd) -> bool {
-    let is_set = |name: &str| {
-        annotation(&etcd.metadata, name).is_some_and(|it| it == names::OPERATION_RECONCILE)
-    };
-    [names::OPERATION, names::LEGACY_OPERATION]
-        .into_iter()
-        .any(is_set)
-}
-
 /// Returns the Etcd with its last applied spec. `spec.upgrade` is always the latest, because pausing an upgrade must
 /// not wait for approval.
 fn last_applied(etcd: &Etcd) -> Option<(Etcd, Spec)> {
@@ -194,48 +178,13 @@ fn with_spec(etcd: &Etcd, mut spec: EtcdSpec) -> Etcd {
     }
 }
 
-/// Records `spec` in the status as applied.
-///
-/// # Errors
-/// Fails if the spec cannot be serialized.
-pub fn record_applied_spec(
-    status: &mut EtcdStatus,
-    spec: &EtcdSpec,
-    generation: Option<i64>,
-) -> Result<(), serde_json::Error> {
-    status.observed_generation = generation;
-    status.observed_spec = Some(observed_spec(spec)?);
-    Ok(())
-}
-
-/// Serializes a spec for `status.observedSpec`, without `spec.upgrade` and `spec.bootstrap`, which need no approval.
-fn observed_spec(spec: &EtcdSpec) -> Result<Value, serde_json::Error> {
-    let mut spec = serde_json::to_value(spec)?;
-    if let Value::Object(fields) = &mut spec {
-        fields.remove("upgrade");
-        fields.remove("bootstrap");
-    }
-    without_null(&mut spec);
-    Ok(spec)
-}
-
-/// Removes null fields, as the API server does when it stores the status.
-fn without_null(value: &mut Value) {
-    match value {
-        Value::Object(object) => {
-            object.retain(|_, it| !it.is_null());
-            object.values_mut().for_each(without_null);
-        }
-        Value::Array(list) => list.iter_mut().for_each(without_null),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use druid_api::{EtcdStatus, names};
     use serde_json::json;
 
     use super::*;
+    use crate::spec_approval::record_applied_spec;
 
     fn etcd(quota: &str, generation: i64) -> Etcd {
         serde_json::from_value(json!({

@@ -14,6 +14,7 @@ use kube_core::ResourceExt as _;
 use super::history::{healthy_since, history_of, phase, version, was_healthy};
 use super::policy::Policy;
 use crate::images::{BASE, NEXT};
+use crate::spec_approval::is_spec_approved;
 use crate::status::operation::is_update_blocked;
 use crate::upgrade_summary::StatusPhase;
 
@@ -449,9 +450,9 @@ fn refusal_reason(etcd: &Etcd, upgrade: &UpgradeStatus, target: Target) -> Optio
     {
         return Some(failed.description.clone());
     }
-    let approved =
-        target.auto_reconcile || status.observed_generation? >= etcd.metadata.generation?;
-    (!approved).then(|| {
+
+    let is_approved = target.auto_reconcile || is_spec_approved(etcd);
+    (!is_approved).then(|| {
         format!(
             "its spec is not approved: annotate it with {}=reconcile",
             names::OPERATION

@@ -91,6 +91,28 @@ fn a_status_without_history_is_judged_by_its_last_attempt() {
 }
 
 #[test]
+fn an_etcd_whose_spec_is_not_approved_is_refused() {
+    let policy = policy(&json!({})).unwrap();
+    let observed_at = |observed_generation: Option<i64>| {
+        let mut etcd = without_history("3.4.34", "Upgrade");
+        etcd["metadata"]["generation"] = json!(2);
+        etcd["status"]["observedGeneration"] = json!(observed_generation);
+        etcd
+    };
+    let is_refused = |etcd| matches!(state_of(etcd, &policy, "3.5.34"), State::Refused(_));
+
+    assert!(!is_refused(observed_at(None)));
+    assert!(!is_refused(observed_at(Some(2))));
+    assert!(is_refused(observed_at(Some(1))));
+    // A backup tool that recreates an Etcd with its status resets only `metadata.generation`.
+    assert!(is_refused(observed_at(Some(7))));
+
+    let mut annotated = observed_at(Some(1));
+    annotated["metadata"]["annotations"] = json!({ druid_api::names::OPERATION: "reconcile" });
+    assert!(!is_refused(annotated));
+}
+
+#[test]
 fn the_first_status_write_preserves_the_upgrade_of_an_older_operator() {
     let status = |mut etcd: Value| serde_json::from_value(etcd["status"].take()).unwrap();
     let before = status(without_history("3.4.34", "Upgrade"));

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use druid_api::conditions::{Kind, find};
 use druid_api::{Etcd, EtcdOpsTask, names};
-use druid_operator_core::etcds::{is_reconcile_requested, state};
+use druid_operator_core::etcds::state;
 use druid_operator_core::leases::renew_time;
 use druid_operator_core::render::NetworkPolicies;
 use druid_operator_core::rollout::Entry;
+use druid_operator_core::spec_approval::is_reconcile_requested;
 use druid_operator_core::verification::Run;
 use druid_sidecar_core::relay;
 use futures_util::TryStreamExt as _;

@@ -1,7 +1,8 @@
 //! Tests encryption, the secondary store and SSE-KMS.
 
 use super::*;
-use crate::etcds::{effective_spec, record_applied_spec, template_hash};
+use crate::etcds::{effective_spec, template_hash};
+use crate::spec_approval::record_applied_spec;
 
 const RECIPIENT: &str = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
 const KEY_FLAG: &str = "--encryption-key=/var/backup-encryption-keys";

@@ -2,10 +2,9 @@
 
 use druid_api::conditions::{Kind, find};
 use druid_common::clock::now;
-use druid_operator_core::etcds::{
-    Growth, LeftoverClaim, Placement, growth, is_reconcile_requested, is_scheduled,
-};
+use druid_operator_core::etcds::{Growth, LeftoverClaim, Placement, growth, is_scheduled};
 use druid_operator_core::render::SpecError;
+use druid_operator_core::spec_approval::is_reconcile_requested;
 use druid_operator_core::status::is_scale_out_reason;
 use druid_upgrade::etcd::cluster::Answered;
 use druid_upgrade::problem::Diagnostic as _;

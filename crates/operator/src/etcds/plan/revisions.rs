@@ -1,6 +1,7 @@
 //! Decides which member template the StatefulSet's revisions stand for.
 
-use druid_operator_core::etcds::{RevisionHistory, is_reconcile_requested};
+use druid_operator_core::etcds::RevisionHistory;
+use druid_operator_core::spec_approval::is_reconcile_requested;
 
 use super::version::VersionInputs;
 use crate::etcds::observe::objects::revision;

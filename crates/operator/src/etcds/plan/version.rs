@@ -3,11 +3,11 @@
 use druid_api::Etcd;
 use druid_operator_core::etcds::state::State;
 use druid_operator_core::etcds::{
-    Approval, Catalog, RevisionHistory, TargetInputs, VersionTarget, is_reconcile_requested, ready,
-    stranded,
+    Approval, Catalog, RevisionHistory, TargetInputs, VersionTarget, ready, stranded,
 };
 use druid_operator_core::render::{Spec, SpecError};
 use druid_operator_core::rollout::{Permit, Turn};
+use druid_operator_core::spec_approval::is_reconcile_requested;
 use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_upgrade::etcd::version::{Direction, Version};
 use druid_upgrade::problem::Diagnostic as _;

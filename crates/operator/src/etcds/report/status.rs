@@ -3,9 +3,10 @@
 use druid_api::{EtcdStatus, UpgradeStatus};
 use druid_common::clock::now;
 use druid_etcd_format::Revision;
-use druid_operator_core::etcds::{StatusWrite, record_applied_spec};
+use druid_operator_core::etcds::StatusWrite;
 use druid_operator_core::maintenance::Reports;
 use druid_operator_core::rollout::record_history;
+use druid_operator_core::spec_approval::record_applied_spec;
 use druid_operator_core::status::metrics::EtcdSeries;
 use druid_operator_core::status::operation::{Operation, OperationKind, mark_update_blocked};
 use druid_operator_core::status::{

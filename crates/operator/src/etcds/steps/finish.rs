@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use druid_api::{annotation, names};
 use druid_operator_core::etcds::evictions::is_blocking;
-use druid_operator_core::etcds::is_reconcile_requested;
+use druid_operator_core::spec_approval::is_reconcile_requested;
 use k8s_openapi::api::coordination::v1::Lease;
 
 use crate::etcds::Context;

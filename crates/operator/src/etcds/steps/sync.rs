@@ -3,7 +3,7 @@
 mod checks;
 
 use druid_common::clock::now;
-use druid_operator_core::etcds::is_reconcile_requested;
+use druid_operator_core::spec_approval::is_reconcile_requested;
 use druid_operator_core::status::operation::{Component, Failure};
 use druid_upgrade::etcd::member_template::MemberTemplate;
 use druid_upgrade::etcd::version::Version;
