@@ -56,6 +56,8 @@ enum QueryError {
     /// The API server could not connect to the pod.
     #[error("{message}; {}", network_policy_hint(*port))]
     Dial { message: String, port: u16 },
+    #[error("the pod has no IP address, because it is pending or terminating")]
+    NoPodIp,
     #[error("a test restore requires the permission to list Leases: {0}")]
     LeasesUnknown(String),
     #[error("status {status}: {}", excerpt(body.trim(), MAX_ERROR_CHARS))]
@@ -334,8 +336,8 @@ impl Cluster {
         match response {
             Err(source @ SendError::Timeout(_)) => Err(QueryError::Timeout { source, port }),
             Err(source @ SendError::Failed(_)) => Err(source.into()),
-            Ok((status, body)) => match dial_error(&body) {
-                Some(message) => Err(QueryError::Dial { message, port }),
+            Ok((status, body)) => match proxy_error(&body, port) {
+                Some(error) => Err(error),
                 None => Ok((status, body)),
             },
         }
@@ -381,8 +383,16 @@ fn lease_uid<'a>(spec: &Spec, pod: &str, leases: &'a Lookup<Vec<Lease>>) -> Opti
 }
 
 /// Returns the API server's error if it could not connect to the pod.
-fn dial_error(body: &[u8]) -> Option<String> {
-    api_server_error(body).filter(|message| message.contains("dial tcp"))
+fn proxy_error(body: &[u8], port: u16) -> Option<QueryError> {
+    let message = api_server_error(body)?;
+
+    // This message looks like a denial, but the API server sends it if `status.podIP` is empty.
+    if message == "address not allowed" {
+        return Some(QueryError::NoPodIp);
+    }
+
+    let is_dial_error = message.contains("dial tcp");
+    is_dial_error.then_some(QueryError::Dial { message, port })
 }
 
 /// Returns the message of the `Status` object with which the API server responds instead of the pod.
@@ -427,6 +437,13 @@ async fn send(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pod_without_an_ip_address_is_not_reported_as_a_denial() {
+        let body = br#"{"kind":"Status","message":"address not allowed","code":400}"#;
+        let error = proxy_error(body, 8080);
+        assert!(matches!(error, Some(QueryError::NoPodIp)), "{error:?}");
+    }
 
     #[test]
     fn latest_chain_of_a_released_sidecar_is_not_an_empty_catalog() {

@@ -33,6 +33,9 @@ pub struct TaskRow {
     /// The config of a valid maintenance task.
     #[serde(skip)]
     pub maintenance: Option<Maintenance>,
+    /// Whether the task is a restore or a recovery, which stop all members.
+    #[serde(skip)]
+    pub stops_cluster: bool,
 }
 
 impl TaskRow {
@@ -73,9 +76,15 @@ impl TaskRow {
         } else {
             None
         };
+        let stops_cluster = task
+            .wanted
+            .as_ref()
+            .is_ok_and(|it| matches!(it.kind, Kind::Recovery(_)));
+
         Self {
             kind: task.kind(),
             maintenance,
+            stops_cluster,
             namespace: task.namespace,
             name: task.name,
             etcd: task.etcd,

@@ -419,11 +419,56 @@ fn quorum_loss_is_the_first_finding() {
         membership: Answered::Unknown("no response within 2s".to_owned()),
         alarms: Answered::Unknown("no response within 2s".to_owned()),
     });
-    let nowhere = "address not allowed".to_owned();
+    let nowhere = "the pod has no IP address, because it is pending or terminating".to_owned();
     seen.unasked = [(name(2), nowhere)].into();
     let report = diagnose(&seen, now());
     assert_eq!(codes(&report), ["QuorumLost", "BackupOld"]);
     goldens("quorum-lost", &report);
+}
+
+#[test]
+fn no_recovery_is_advised_while_a_restore_or_a_recovery_runs() {
+    for config in [
+        json!({ "restore": { "revision": 5 } }),
+        json!({ "recoverFromQuorumLoss": {} }),
+    ] {
+        let advice = |task_state| {
+            let mut running = task("main-x", 10, &config, &state(task_state, ""));
+            running["metadata"]["annotations"] = json!({ druid_api::names::CONFIRM_RESTORE: "true", druid_api::names::CONFIRM_RECOVERY: "true" });
+            let mut seen = quorumless();
+            seen.tasks = found(json!([running]));
+
+            let report = diagnose(&seen, now());
+            assert_eq!(codes(&report)[0], "QuorumLost");
+            json!(report.findings[0]).to_string()
+        };
+
+        let running = advice("InProgress");
+        assert!(running.contains("main-x is in progress"), "{running}");
+        assert!(
+            running.contains("kubectl druid tasks main -n shoot -w"),
+            "{running}"
+        );
+        assert!(!running.contains("druid recover"), "{running}");
+        assert!(advice("Succeeded").contains("druid recover"));
+    }
+}
+
+#[test]
+fn no_failure_tolerance_is_claimed_while_no_member_serves() {
+    let mut seen = healthy();
+    seen.live = Some(ClusterState {
+        members: (0..3)
+            .map(|at| (name(at), Answer::Status(alone())))
+            .collect(),
+        membership: Answered::Unknown("no answer".to_owned()),
+        ..live()
+    });
+
+    let report = diagnose(&seen, now());
+    assert_eq!(codes(&report), ["MemberDown"; 3]);
+    let what = &report.findings[0].what;
+    assert!(what.ends_with("members not serving: 3 of 3"), "{what}");
 }
 
 #[test]
@@ -1044,6 +1089,32 @@ fn member_being_upgraded_is_not_a_finding() {
     object["status"]["upgrade"]["members"][0]["phase"] = json!("Replaced");
     seen.etcd = EtcdObject::from(object);
     assert_eq!(codes(&diagnose(&seen, now())), ["MemberDown"]);
+}
+
+/// Each new pod restarts the operator's start timeout, so a pod that is evicted repeatedly never halts the update.
+#[test]
+fn member_that_has_been_restarting_for_five_minutes_is_down() {
+    let diagnose_after = |seconds| {
+        let replacing = json!({ "name": "main-1", "version": "3.5.27", "phase": "Replacing" });
+        let current =
+            json!({ "member": "main-1", "from": "3.5.27", "to": "3.4.34", "since": ago(seconds) });
+        let record = json!({
+            "attempt": 2, "from": "3.5.27", "to": "3.4.34", "phase": "Preflight", "started": ago(seconds),
+            "snapshot": { "tries": 0, "failures": 0, "state": "Missing" }, "touched": true, "members": [],
+            "current": current,
+        });
+        let mut object = etcd();
+        object["status"]["members"][1]["status"] = json!("NotReady");
+        object["status"]["upgrade"] =
+            json!({ "phase": "Preflight", "members": [replacing], "record": record });
+
+        let mut seen = healthy();
+        seen.etcd = EtcdObject::from(object);
+        diagnose(&seen, now())
+    };
+
+    assert_eq!(codes(&diagnose_after(299)), [""; 0]);
+    assert_eq!(codes(&diagnose_after(301)), ["MemberDown"]);
 }
 
 #[test]

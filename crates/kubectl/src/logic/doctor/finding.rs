@@ -70,15 +70,18 @@ fn until(at: Option<&Time>) -> String {
 pub enum Finding {
     /// Too few members are up for a quorum, so reads and writes fail.
     #[error(
-        "quorum is lost: reads and writes fail; {up} of {wanted} members up, {} needed{}",
+        "quorum is lost: reads and writes fail; {up} of {wanted} members up, {} needed{}{}",
         wanted / 2 + 1,
-        listed("; down: ", down)
+        listed("; down: ", down),
+        stopping_task(running_task.as_deref())
     )]
     QuorumLost {
         up: usize,
         wanted: usize,
         /// The pods of the members that are down.
         down: Vec<String>,
+        /// The restore or recovery task that is in progress.
+        running_task: Option<String>,
     },
     /// The CORRUPT alarm is active: the members' data is inconsistent.
     #[error("the CORRUPT alarm is active: the members' data is inconsistent")]
@@ -165,13 +168,14 @@ pub enum Finding {
     #[error("{0}")]
     VolumeTooSmall(String),
     /// A member is not serving.
-    #[error("member {name} is not serving: {why}; {}", failure_tolerance(*spare))]
+    #[error("member {name} is not serving: {why}; {}", failure_tolerance(*down, *members))]
     MemberDown {
         name: MemberName,
         pod: String,
         why: String,
-        /// The number of further member failures that the cluster tolerates.
-        spare: usize,
+        /// The number of members that are not serving, including this one.
+        down: usize,
+        members: usize,
         /// Whether `kubectl druid replace` applies.
         is_replaceable: bool,
     },
@@ -360,11 +364,20 @@ fn listed(before: &str, all: &[String]) -> String {
     }
 }
 
-fn failure_tolerance(spare: usize) -> String {
-    match spare {
-        0 => "the cluster cannot tolerate another failure".to_owned(),
-        1 => "the cluster tolerates 1 more failure".to_owned(),
-        more => format!("the cluster tolerates {more} more failures"),
+fn stopping_task(task: Option<&str>) -> String {
+    task.map_or_else(String::new, |task| {
+        format!("; EtcdOpsTask {task} is in progress, and stops all members")
+    })
+}
+
+fn failure_tolerance(down: usize, members: usize) -> String {
+    let tolerated = members.saturating_sub(1) / 2;
+    match tolerated.checked_sub(down) {
+        // The quorum is reported separately, because it may be unknown, or the members may still be joining.
+        None => format!("members not serving: {down} of {members}"),
+        Some(0) => "the cluster cannot tolerate another failure".to_owned(),
+        Some(1) => "the cluster tolerates 1 more failure".to_owned(),
+        Some(more) => format!("the cluster tolerates {more} more failures"),
     }
 }
 

@@ -285,6 +285,7 @@ impl Judge {
                     up: report.members.len() - down.len(),
                     wanted: report.members.len(),
                     down,
+                    running_task: tasks::running_recovery(&report.tasks),
                 };
                 self.add(finding, report.cluster.how.clone());
             }
@@ -332,7 +333,6 @@ impl Judge {
         let quorate = report.cluster.quorum != Answered::Known(false);
         let all = &report.members;
         let down = all.iter().filter(|it| it.is_down()).count();
-        let spare = (all.len().saturating_sub(1) / 2).saturating_sub(down);
 
         // A defragmentation takes one pod at a time out of the client Service.
         let unready = all.iter().filter(|it| it.pod_ready == Some(false)).count();
@@ -345,7 +345,8 @@ impl Judge {
                         name: member.name.clone(),
                         pod: member.pod.clone(),
                         why: member.why_down(),
-                        spare,
+                        down,
+                        members: all.len(),
                         is_replaceable: can_replace && !member.up,
                     },
                     report.cluster.how.clone(),

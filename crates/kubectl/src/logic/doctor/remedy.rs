@@ -196,6 +196,19 @@ impl Target<'_> {
         all
     }
 
+    /// Another recovery would only wait for the running task.
+    fn quorum_during_task(self, down: &[String]) -> Vec<Act> {
+        let mut all = vec![self.follow_tasks("do not delete any pod or PVC; follow the task")];
+        if !down.is_empty() {
+            let describe = self.describe(&down.join(" "));
+            all.push(run(
+                "if the task makes no progress, find the cause",
+                describe,
+            ));
+        }
+        all
+    }
+
     fn certificate(self, secret: &str, key: &str) -> Vec<Act> {
         let key = key.replace('.', "\\.");
         let read = self.kubectl(&format!(
@@ -267,10 +280,7 @@ impl Target<'_> {
 
     fn order(self, member: &str, order: Order, by: &OrderingTask) -> Vec<Act> {
         match (by, order) {
-            (OrderingTask::UnderWay(_), _) => vec![run(
-                "follow the progress",
-                format!("kubectl druid tasks {} -n {} -w", self.name, self.namespace),
-            )],
+            (OrderingTask::UnderWay(_), _) => vec![self.follow_tasks("follow the progress")],
             (OrderingTask::Over(task), Order::Hold) => vec![run(
                 "delete the task, so that the members start with their existing data",
                 self.kubectl(&format!("delete eot {task}")),
@@ -347,6 +357,10 @@ impl Target<'_> {
         ]
     }
 
+    fn follow_tasks(self, say: &str) -> Act {
+        run(say, self.druid("tasks", "-w"))
+    }
+
     fn follow(self, say: &str) -> Act {
         run(say, self.druid("upgrade status", ""))
     }
@@ -356,6 +370,7 @@ impl Finding {
     #[expect(clippy::too_many_lines, reason = "one arm per finding")]
     pub(super) fn remedy(&self, of: Target<'_>) -> Vec<Act> {
         match self {
+            Self::QuorumLost { down, running_task: Some(_), .. } => of.quorum_during_task(down),
             Self::QuorumLost { down, wanted, .. } => of.quorum(down, *wanted),
             Self::MemberNotStarted(_) => vec![run("apply the reported remedy; if the pod runs, its sidecar logs have details", of.sidecar_logs())],
             Self::Corrupt => of.diverged(&["POD".to_owned()]),

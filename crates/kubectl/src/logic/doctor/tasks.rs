@@ -61,13 +61,24 @@ pub(super) fn findings(rows: &[TaskRow], now: Timestamp) -> Vec<(Finding, Eviden
 
 /// Returns whether a task that defragments the members is in progress.
 pub(super) fn is_defragmenting(tasks: &Answered<Vec<TaskRow>>) -> bool {
-    let Answered::Known(rows) = tasks else {
-        return false;
+    in_progress(tasks)
+        .filter_map(|row| row.maintenance.as_ref())
+        .any(|maintenance| maintenance.defragment)
+}
+
+/// Returns the name of the restore or recovery task that is in progress.
+pub(super) fn running_recovery(tasks: &Answered<Vec<TaskRow>>) -> Option<String> {
+    let row = in_progress(tasks).find(|row| row.stops_cluster)?;
+    Some(row.name.clone())
+}
+
+fn in_progress(tasks: &Answered<Vec<TaskRow>>) -> impl Iterator<Item = &TaskRow> {
+    let rows = match tasks {
+        Answered::Known(rows) => rows.as_slice(),
+        Answered::Unknown(_) => &[],
     };
     rows.iter()
         .filter(|row| row.state.as_deref().and_then(State::parse) == Some(State::InProgress))
-        .filter_map(|row| row.maintenance.as_ref())
-        .any(|maintenance| maintenance.defragment)
 }
 
 fn is_old(row: &TaskRow, now: Timestamp) -> bool {
