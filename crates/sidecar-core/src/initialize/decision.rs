@@ -206,8 +206,8 @@ pub enum Refusal {
     )]
     DataLost,
     #[error(
-        "this member has no usable data ({why}) and no other member responds; start enough other members for a \
-         quorum, or, if they are lost, run kubectl druid recover"
+        "this member has no usable data ({why}) and reaches no cluster with a quorum; start enough other members \
+         for a quorum, or, if they are lost, run kubectl druid recover"
     )]
     NoQuorum { why: String },
     /// A recovery ordered the member to join, but the recovered cluster is not available.
