@@ -426,32 +426,54 @@ fn quorum_loss_is_the_first_finding() {
     goldens("quorum-lost", &report);
 }
 
+/// Returns the first finding while a confirmed task with this config and state exists.
+fn first_finding_with_task(mut seen: DoctorInputs, config: &Value, task_state: &str) -> String {
+    let mut confirmed = task("main-x", 10, config, &state(task_state, ""));
+    confirmed["metadata"]["annotations"] = json!({
+        druid_api::names::CONFIRM_RESTORE: "true",
+        druid_api::names::CONFIRM_RECOVERY: "true",
+    });
+    seen.tasks = found(json!([confirmed]));
+
+    json!(diagnose(&seen, now()).findings[0]).to_string()
+}
+
 #[test]
 fn no_recovery_is_advised_while_a_restore_or_a_recovery_runs() {
     for config in [
         json!({ "restore": { "revision": 5 } }),
         json!({ "recoverFromQuorumLoss": {} }),
     ] {
-        let advice = |task_state| {
-            let mut running = task("main-x", 10, &config, &state(task_state, ""));
-            running["metadata"]["annotations"] = json!({ druid_api::names::CONFIRM_RESTORE: "true", druid_api::names::CONFIRM_RECOVERY: "true" });
-            let mut seen = quorumless();
-            seen.tasks = found(json!([running]));
-
-            let report = diagnose(&seen, now());
-            assert_eq!(codes(&report)[0], "QuorumLost");
-            json!(report.findings[0]).to_string()
-        };
-
-        let running = advice("InProgress");
+        let running = first_finding_with_task(quorumless(), &config, "InProgress");
+        assert!(running.contains("QuorumLost"), "{running}");
         assert!(running.contains("main-x is in progress"), "{running}");
         assert!(
             running.contains("kubectl druid tasks main -n shoot -w"),
             "{running}"
         );
         assert!(!running.contains("druid recover"), "{running}");
-        assert!(advice("Succeeded").contains("druid recover"));
+
+        let finished = first_finding_with_task(quorumless(), &config, "Succeeded");
+        assert!(finished.contains("druid recover"), "{finished}");
     }
+}
+
+#[test]
+fn no_replacement_is_advised_for_a_member_that_joins_after_a_restore() {
+    let mut joining = live();
+    joining
+        .members
+        .insert(name(2), Answer::Silent("connection refused".to_owned()));
+    let mut seen = healthy();
+    seen.live = Some(joining);
+    let restore = json!({ "restore": { "revision": 5 } });
+
+    let running = first_finding_with_task(seen.clone(), &restore, "InProgress");
+    assert!(running.contains("MemberDown"), "{running}");
+    assert!(!running.contains("druid replace"), "{running}");
+
+    let finished = first_finding_with_task(seen, &restore, "Succeeded");
+    assert!(finished.contains("druid replace"), "{finished}");
 }
 
 #[test]

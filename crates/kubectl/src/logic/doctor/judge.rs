@@ -329,7 +329,9 @@ impl Judge {
         let addresses = etcd.spec.externally_managed_member_addresses.as_ref();
         let can_replace = report.cluster.quorum == Answered::Known(true)
             && report.replicas > 1
-            && addresses.is_none_or(Vec::is_empty);
+            && addresses.is_none_or(Vec::is_empty)
+            // The members that a restore or a recovery has stopped join again one at a time.
+            && tasks::running_recovery(&report.tasks).is_none();
         let quorate = report.cluster.quorum != Answered::Known(false);
         let all = &report.members;
         let down = all.iter().filter(|it| it.is_down()).count();
