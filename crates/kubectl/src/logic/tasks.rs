@@ -76,15 +76,10 @@ impl TaskRow {
         } else {
             None
         };
-        let stops_cluster = task
-            .wanted
-            .as_ref()
-            .is_ok_and(|it| matches!(it.kind, Kind::Recovery(_)));
-
         Self {
             kind: task.kind(),
             maintenance,
-            stops_cluster,
+            stops_cluster: task.recovers,
             namespace: task.namespace,
             name: task.name,
             etcd: task.etcd,
