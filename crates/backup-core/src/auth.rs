@@ -6,7 +6,7 @@ use std::fmt;
 
 use druid_etcd_format::bolt::{ReadAt, Row};
 use druid_etcd_format::mvcc::wire::Fields;
-use druid_etcd_format::mvcc::{WireError, bucket};
+use druid_etcd_format::mvcc::{WireError, auth, bucket};
 
 use super::database::{self, CopyError};
 
@@ -140,10 +140,15 @@ impl AuthState {
 
     pub fn of_database<S: ReadAt>(source: S) -> Result<Self, CopyError<S::Error, Infallible>> {
         let mut state = Self::UNUSED;
-        database::open(source)?.rows(b"auth", |row: Row<'_>| {
-            match (row.key, row.value.try_into()) {
-                (b"authRevision", Ok(bytes)) => state.revision = u64::from_be_bytes(bytes),
-                (b"authEnabled", _) => state.enabled = Some(row.value == [1]),
+        database::open(source)?.rows(bucket::AUTH, |row: Row<'_>| {
+            match (row.key, row.value) {
+                (auth::REVISION, value) => {
+                    let truncated = || CopyError::record(&row, WireError::Cut { field: 0 });
+                    state.revision =
+                        u64::from_be_bytes(*value.first_chunk().ok_or_else(truncated)?);
+                }
+                (auth::ENABLED, [enabled @ (0 | 1)]) => state.enabled = Some(*enabled == 1),
+                (auth::ENABLED, _) => state.enabled = None,
                 _ => {}
             }
             Ok::<(), CopyError<_, _>>(())

@@ -5,7 +5,10 @@ use std::convert::Infallible;
 
 use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::{BoltDamage, ReadAt, Reader, Row, Sink, WalkError};
-use druid_etcd_format::mvcc::{KeyValue, RowKey, WireError, bucket, compaction_mark, meta};
+use druid_etcd_format::mvcc::{
+    KeyValue, RowKey, WireError, bucket, cluster, compaction_mark, meta,
+};
+use druid_etcd_format::scan::is_restorable_row;
 use druid_etcd_format::snapshot_file::hex;
 use druid_upgrade::etcd::version::Minor;
 use jiff::Timestamp;
@@ -111,30 +114,19 @@ pub fn event<'a>(row: RowKey, record: &KeyValue<'a>, lease_ttl: Option<i64>) -> 
     }
 }
 
-/// Copies a bucket unchanged.
-pub(super) fn copy<S: ReadAt, K: Sink>(
-    reader: &mut Reader<S>,
-    name: &[u8],
-    sink: &mut K,
-) -> Result<(), CopyError<S::Error, K::Error>> {
-    sink.bucket(name).map_err(CopyError::Write)?;
-    reader.rows(name, |row: Row<'_>| {
-        sink.row(row.key, row.value).map_err(CopyError::Write)
-    })?;
-    Ok(())
-}
-
 /// The rows of a bucket that is small enough to hold in memory.
 pub(super) type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Returns the rows of bucket `meta` and the compaction revision, which is a lower bound for the current revision.
+/// Returns the well-formed rows of bucket `meta`, and the compaction revision, which is a lower bound for the current revision.
 pub(super) fn meta<S: ReadAt, W>(
     reader: &mut Reader<S>,
 ) -> Result<(Rows, Revision), CopyError<S::Error, W>> {
     let (mut rows, mut least) = (Rows::new(), Revision::FIRST);
     reader.rows(bucket::META, |row: Row<'_>| {
-        least = least.max(compaction_mark(row.key, row.value).unwrap_or(least));
-        rows.insert(row.key.to_vec(), row.value.to_vec());
+        if is_restorable_row(&row, None) {
+            least = least.max(compaction_mark(row.key, row.value).unwrap_or(least));
+            rows.insert(row.key.to_vec(), row.value.to_vec());
+        }
         Ok::<(), CopyError<_, _>>(())
     })?;
     Ok((rows, least))
@@ -146,7 +138,7 @@ pub(super) fn cluster_version<S: ReadAt, W>(
 ) -> Result<Option<Minor>, CopyError<S::Error, W>> {
     let mut version = None;
     reader.rows(bucket::CLUSTER, |row: Row<'_>| {
-        if row.key == b"clusterVersion" {
+        if row.key == cluster::VERSION {
             version = str::from_utf8(row.value)
                 .ok()
                 .and_then(|it| it.parse().ok());

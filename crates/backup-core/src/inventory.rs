@@ -13,7 +13,7 @@ use thiserror::Error;
 use super::agreement::{Agreement, Comparison};
 use super::listing::{Listing, Object};
 use super::names::{Key, Kind, Suffix};
-use super::restorable::{Loss, ReadSoFar, Route, predict};
+use super::restorable::{Loss, ReadSoFar, Route, describe_corrupt_base, predict};
 use super::timeline::{SelectError, TimelineId, TimelineSelector};
 pub use timelines::{TimelineState, TimelineSummary};
 
@@ -94,10 +94,10 @@ pub enum Restore {
         /// Number of deltas to replay.
         deltas: usize,
     },
-    /// The restore requires `--accept-loss`.
+    /// The restore requires `--accept-loss`, or its full snapshot lacks data.
     Partly {
         revision: i64,
-        /// Why later revisions cannot be restored.
+        /// What the restore loses.
         why: String,
     },
     /// The restore is refused.
@@ -248,6 +248,7 @@ fn snapshot(
         Kind::Delta { start } => (SnapshotKind::Delta, start.get()),
     };
     let damage = known.damaged.get(&object.key).cloned();
+    let damage = damage.or_else(|| known.tolerated.get(&object.key).map(ToString::to_string));
     let damage = damage.or_else(|| object.defect().map(|it| it.to_string()));
     Snapshot {
         key: object.key.to_string(),
@@ -277,6 +278,15 @@ fn snapshot(
 fn restore(listing: &Listing, known: &ReadSoFar) -> Restore {
     match predict(listing, known, Loss::Accepted) {
         Ok(Route { chain, lost: None }) => {
+            if let Some((key, findings)) =
+                known.incomplete().find(|(key, _)| **key == chain.base.key)
+            {
+                return Restore::Partly {
+                    revision: chain.to.get(),
+                    why: describe_corrupt_base(key, findings),
+                };
+            }
+
             let last = chain.deltas.last().map_or(&chain.base, |it| &it.object);
             Restore::Yes {
                 revision: chain.to.get(),

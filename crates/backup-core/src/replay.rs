@@ -10,7 +10,8 @@
 //! appended only if it continues the current revision or starts the next one. An event that the database had before the
 //! current delta is skipped, and any other event fails the replay. [`Replay::finish`] fails unless the target was reached.
 //!
-//! The replay checks only that the revisions are consecutive. It cannot notice that a revision lacks one of its events, and
+//! The caller [scans](druid_etcd_format::scan) the base, which shows whether the base is complete. The replay checks only that the
+//! revisions of the events are consecutive. It cannot notice that a revision lacks one of its events, and
 //! does not compare a skipped event with the existing row. [`crate::restorable`] ends the chain where overlapping snapshots
 //! are known to differ, but an inconclusive comparison passes.
 //!
@@ -26,6 +27,7 @@
 //! | Leases | Those of the base, and those of the keys that come from a delta or a rewound base. See `leases`. |
 //! | Compaction markers | Kept. [`Retained::LiveKeys`] raises them to the last revision. |
 //! | The origin of an earlier restore | Kept, unless [`Plan::origin`] replaces it. |
+//! | Users, roles and compaction markers that etcd cannot decode | Omitted. The caller reports the findings of its scan. |
 //! | Unknown buckets | Copied. |
 
 mod buckets;
@@ -126,7 +128,7 @@ impl Replay {
         let (base_meta, compaction_revision) = database::meta(&mut base)?;
         buckets::require_known_storage_version(&base_meta)?;
 
-        buckets::write_fixed(&mut base, &plan, sink)?;
+        buckets::write_fixed(&mut base, &plan, version, sink)?;
         let copied = copy_history(&mut base, target, &mut leases, sink)?;
 
         // A compaction can remove every row of the last revision, for example a deletion.

@@ -13,6 +13,9 @@
 //! 3. End the chain where overlapping snapshots differ, which is a loss too. See `overlaps`.
 //! 4. Refuse any loss that the user has not accepted.
 //!
+//! There is one exception. A base can lack rows although it is restorable. Another chain replaces it if that loses nothing;
+//! otherwise the restore uses the base, and reports what is missing. See `incomplete_base`.
+//!
 //! The listing is the only evidence of what was backed up, so a restore cannot notice that the very last snapshots were
 //! deleted. A restore to a time also depends on clocks; a [`TimeWarning`] reports the first reason to doubt them that is
 //! detected.
@@ -23,6 +26,7 @@
 //! requested objects, records the result in [`ReadSoFar`] and repeats. Most deltas are first read by the replay. If one is
 //! corrupt, the caller discards the output, records the corruption and requests the next step again.
 
+mod incomplete_base;
 mod latest;
 mod overlaps;
 mod prediction;
@@ -37,9 +41,10 @@ use jiff::Timestamp;
 
 use super::agreement::Comparison;
 use super::listing::{Chain, Listing, Object};
-pub use super::point::read_so_far::ReadSoFar;
+pub use super::point::read_so_far::{BaseFacts, ReadSoFar};
 use super::point::{Cause, Nearest, Target, TimeWarning, Unreachable};
 use super::timeline::TimelineId;
+pub use incomplete_base::describe_corrupt_base;
 pub use prediction::{BackupCoverage, coverage_by_name, pending_comparison, predict};
 pub use refusal::Refusal;
 
@@ -185,6 +190,18 @@ impl RestoreRequest {
 
     /// Returns the next step of the restore.
     pub fn next(&self, known: &ReadSoFar) -> Result<RestoreStep, Refusal> {
+        let step = self.plan(known)?;
+
+        if let RestoreStep::Replay(route) = &step
+            && let Some(better) = self.avoid_incomplete_base(route, known)
+        {
+            return Ok(better);
+        }
+        Ok(step)
+    }
+
+    /// Returns the next step, if every snapshot that a restore can use counts as intact.
+    fn plan(&self, known: &ReadSoFar) -> Result<RestoreStep, Refusal> {
         let Some(newest_base) = self.eligible_bases(known).next() else {
             return Err(self.explain_missing_base(known));
         };

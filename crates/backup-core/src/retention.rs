@@ -16,11 +16,12 @@
 //!    it expires as a whole: see [`timelines`].
 //! 4. *Readable* only means that the listing shows no defect, such as a size of zero or an unknown compression suffix.
 //!    The caller therefore deletes nothing until it has downloaded and verified the [`successor`] of the expired
-//!    snapshots. A corrupt or excluded snapshot supersedes nothing: see [`exclusions`].
+//!    snapshots. A corrupt or excluded snapshot supersedes no intact one: see [`exclusions`] and [`corruption`].
 //!
 //! [`decide`] is the entry point, and the module `collect` of `druid-backup` is the caller that deletes. Upload parts
 //! are handled by [`super::leftovers`].
 
+mod corruption;
 mod dating;
 mod exclusions;
 mod exponential;
@@ -34,6 +35,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::listing::{Listing, Object};
 use super::names::{Key, Kind};
+pub use corruption::{Integrity, expired_corrupt_fulls};
 pub use exclusions::deletable_despite_exclusions;
 use exponential::RETAINED_WEEKS;
 pub use timelines::{is_of_failed_restore, obsolete_records};

@@ -10,7 +10,8 @@
 //! 2. if it has expired only because of a full snapshot that is, or may be, excluded from restores (`exclusions`),
 //! 3. if its encryption key is missing (`encryption`),
 //! 4. if it belongs to a failed restore, unless the whole newest chain is intact,
-//! 5. until the full snapshot that replaces it was downloaded and has the right checksum (`integrity`).
+//! 5. until the full snapshot that replaces it was downloaded and found intact (`integrity`). The snapshots of a corrupt
+//!    member are an exception: they [replace each other](retention::expired_corrupt_fulls).
 //!
 //! A run deletes the snapshots in the order of the retention decision, which is safe to interrupt. It then deletes leftover upload
 //! parts and obsolete timeline records.
@@ -23,12 +24,13 @@ mod encryption;
 mod exclusions;
 mod integrity;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use druid_backup_core::leftovers::{self, Parts};
 use druid_backup_core::listing::Listing;
 use druid_backup_core::names::Key;
-use druid_backup_core::retention::{self, Clocks, Policy};
+use druid_backup_core::retention::{self, Clocks, Integrity, Policy};
 use druid_store::location::Location;
 use druid_store::watchdog::Watchdog;
 use druid_store::{Listed, StoreError};
@@ -73,11 +75,12 @@ impl ListedStore<'_> {
 }
 
 impl Collector {
-    pub fn new(policy: Policy, parts: Parts) -> Self {
+    /// `temporary` is the directory in which the collector verifies full snapshots.
+    pub fn new(policy: Policy, parts: Parts, temporary: PathBuf) -> Self {
         Self {
             policy,
             parts,
-            integrity: IntegrityChecks::default(),
+            integrity: IntegrityChecks::new(temporary),
             deleter: Deleter::default(),
             latest_upload: None,
         }
@@ -193,8 +196,19 @@ impl Collector {
 
         self.spare_unreplaced_failed_restores(listed, &mut candidates)
             .await?;
-        self.replaced_by_intact_full(listed, usable, candidates)
-            .await
+
+        let mut garbage = self
+            .replaced_by_intact_full(listed, usable, candidates.clone())
+            .await?;
+
+        let replaced: BTreeSet<&Key> = garbage.iter().collect();
+        candidates.retain(|key| !replaced.contains(key));
+        garbage.extend(retention::expired_corrupt_fulls(
+            listing,
+            &candidates,
+            &self.integrity.results(),
+        ));
+        Ok(garbage)
     }
 
     /// Applies the policy again, and counts only the `usable` snapshots, so that the others displace no backup.
@@ -244,13 +258,22 @@ impl Collector {
     }
 
     /// Verifies the full snapshot that restores depend on once the `candidates` are gone. If that successor is not intact, it
-    /// counts as excluded, which can spare candidates and selects another successor. Without a successor, nothing is deletable.
+    /// counts as excluded, which can spare candidates and selects another successor. So does a snapshot that an earlier run has found corrupt.
+    /// Without a successor, nothing is deletable.
     async fn replaced_by_intact_full(
         &mut self,
         listed: &ListedStore<'_>,
         mut usable: Listing,
         mut candidates: Vec<Key>,
     ) -> Result<Vec<Key>, StoreError> {
+        let checked = self.integrity.results();
+        usable = usable.without(|key| {
+            checked
+                .get(key)
+                .is_some_and(|result| *result != Integrity::Intact)
+        });
+        self.spare_needed_snapshots(listed, &usable, &mut candidates);
+
         while !candidates.is_empty()
             && let Some(successor) = retention::successor(&usable, &candidates)
         {

@@ -14,6 +14,7 @@ pub mod database;
 mod evidence;
 pub mod fingerprint;
 pub mod fork;
+pub(crate) mod integrity;
 pub(crate) mod keyspace;
 mod output;
 mod pipeline;

@@ -69,6 +69,22 @@ pub mod meta {
     pub const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 }
 
+/// The keys of bucket `auth`.
+pub mod auth {
+    /// One byte: 1 if authentication is enabled.
+    pub const ENABLED: &[u8] = b"authEnabled";
+    /// The number of changes to users and roles: `u64`, big-endian.
+    pub const REVISION: &[u8] = b"authRevision";
+}
+
+/// The keys of bucket `cluster`.
+pub mod cluster {
+    /// The cluster version, such as `3.5.0`.
+    pub const VERSION: &[u8] = b"clusterVersion";
+    /// The state of a downgrade, as JSON; since 3.5.
+    pub const DOWNGRADE: &[u8] = b"downgrade";
+}
+
 /// Returns the compaction revision in a `meta` row, or `None` for other rows. The current revision is never lower.
 pub fn compaction_mark(key: &[u8], value: &[u8]) -> Option<Revision> {
     let is_mark = key == meta::SCHEDULED_COMPACTION || key == meta::FINISHED_COMPACTION;

@@ -3,12 +3,12 @@
 //! A snapshot is a bbolt file followed by its SHA-256. [`verify`] reads the file twice, without loading it into memory.
 //! [`Trailer`] checks only the digest, and works on a stream.
 
+use druid_upgrade::etcd::version::{MINORS, Minor};
 use druid_util::sha256::Sha256;
 use thiserror::Error;
 
-use crate::Revision;
-use crate::bolt::{self, BoltDamage, ReadAt, Reader, Row, WalkError};
-use crate::mvcc::{RowKey, bucket, compaction_mark};
+use crate::bolt::{self, BoltDamage, ReadAt};
+use crate::scan::{Finding, Findings, scan};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotSummary {
@@ -22,9 +22,26 @@ pub struct SnapshotSummary {
     pub bytes_in_use: u64,
     /// The SHA-256 of the whole file, as `sha256sum` prints it.
     pub sha256: String,
+    /// The version of the cluster that wrote the database. A compacted snapshot has none.
+    pub cluster_version: Option<Minor>,
+    /// The digest is valid, so the database had this corruption before the snapshot was taken.
+    pub findings: Findings,
 }
 
 impl SnapshotSummary {
+    /// Returns a finding on which the member that took the snapshot would fail after a restart, with its current minor version or
+    /// with the next.
+    pub fn finding_preventing_upgrade(&self) -> Option<&Finding> {
+        let Some(current) = self.cluster_version.filter(|it| MINORS.contains(it)) else {
+            return self.findings.preventing_start(None);
+        };
+
+        let current_and_next = MINORS.iter().filter(|minor| **minor >= current).take(2);
+        current_and_next
+            .copied()
+            .find_map(|minor| self.findings.preventing_start(Some(minor)))
+    }
+
     /// Returns the size without the digest, which etcd reports as `dbSize`.
     pub fn database_bytes(&self) -> u64 {
         self.bytes.saturating_sub(DIGEST as u64)
@@ -51,13 +68,9 @@ pub enum SnapshotDamage {
     TooLong { limit: u64 },
     #[error("its database is corrupt: {0}")]
     Bolt(#[from] BoltDamage),
-    #[error("its bucket `key` has a row whose key is not a revision: {key}")]
-    NotARevision {
-        /// The row's key, in hexadecimal.
-        key: String,
-    },
-    #[error("it has no bucket `key`, so it is not an etcd database")]
-    NotEtcd,
+    /// The digest is valid, so the member's database was already corrupt.
+    #[error("its database is corrupt: {0}")]
+    Database(Box<Findings>),
 }
 
 /// Only a file that consists of whole pages can be a member's database.
@@ -79,16 +92,6 @@ pub enum VerifyError<R> {
     Read(R),
 }
 
-impl<R> From<WalkError<R, SnapshotDamage>> for VerifyError<R> {
-    fn from(error: WalkError<R, SnapshotDamage>) -> Self {
-        match error {
-            WalkError::Damage(damage) => Self::Damage(damage.into()),
-            WalkError::Read(error) => Self::Read(error),
-            WalkError::Visit(damage) => Self::Damage(damage),
-        }
-    }
-}
-
 /// The size of the trailing digest.
 const DIGEST: usize = 32;
 /// Every page size is a multiple of the sector size.
@@ -96,24 +99,28 @@ const SECTOR: u64 = 512;
 /// The read size for hashing.
 const READ_BYTES: u64 = 1 << 18;
 
-/// Verifies a snapshot as far as possible without starting etcd.
+/// Verifies a snapshot as far as possible without starting etcd. Every finding of the scan fails the verification.
 pub fn verify<S: ReadAt>(source: S) -> Result<SnapshotSummary, VerifyError<S::Error>> {
     let digested = digest(&source)?;
-    summarize(source, digested)
+    let summary = summarize(source, digested).map_err(VerifyError::Read)?;
+
+    if !summary.findings.is_empty() {
+        return Err(SnapshotDamage::Database(Box::new(summary.findings)).into());
+    }
+    Ok(summary)
 }
 
-/// Like [`verify`], for a snapshot whose digest was already checked during the download.
-pub fn summarize<S: ReadAt>(
-    source: S,
-    digested: Digested,
-) -> Result<SnapshotSummary, VerifyError<S::Error>> {
-    let contents = contents(Database(&source, digested.database_bytes))?;
+/// Scans a snapshot whose digest was checked during the download. The caller decides what the findings mean.
+pub fn summarize<S: ReadAt>(source: S, digested: Digested) -> Result<SnapshotSummary, S::Error> {
+    let scan = scan(Database(&source, digested.database_bytes))?;
     Ok(SnapshotSummary {
-        revision: contents.revision.get(),
-        total_keys: contents.rows,
+        revision: scan.database.revision.get(),
+        total_keys: scan.rows,
         bytes: digested.bytes,
-        bytes_in_use: contents.bytes_in_use,
+        bytes_in_use: scan.bytes_in_use,
         sha256: digested.sha256,
+        cluster_version: scan.database.cluster_version,
+        findings: scan.findings,
     })
 }
 
@@ -240,42 +247,6 @@ impl Trailer {
             sha256: hex(&self.database.finalize()),
         })
     }
-}
-
-/// The totals from the bucket `key` and the compaction marks.
-struct Contents {
-    revision: Revision,
-    rows: u64,
-    bytes_in_use: u64,
-}
-
-fn contents<S: ReadAt>(database: S) -> Result<Contents, VerifyError<S::Error>> {
-    let mut reader = Reader::open::<SnapshotDamage>(database)?;
-    if !reader.has(bucket::KEY) {
-        return Err(SnapshotDamage::NotEtcd.into());
-    }
-    let mut revision = Revision::FIRST;
-    let mut rows = 0;
-    let mut visit = |row: Row<'_>| {
-        if row.bucket == bucket::KEY {
-            rows += 1;
-            let key = RowKey::parse(row.key);
-            let key = key.ok_or_else(|| SnapshotDamage::NotARevision { key: hex(row.key) })?;
-            revision = revision.max(key.main());
-        } else if row.bucket == bucket::META {
-            // Compaction can remove the last row if it is a deletion, but the revision does not decrease.
-            revision = revision.max(compaction_mark(row.key, row.value).unwrap_or(revision));
-        }
-        Ok(())
-    };
-    for name in reader.names() {
-        reader.rows(&name, &mut visit)?;
-    }
-    Ok(Contents {
-        revision,
-        rows,
-        bytes_in_use: reader.bytes_in_use(),
-    })
 }
 
 pub fn hex(bytes: &[u8]) -> String {

@@ -22,6 +22,7 @@
 //! All operations block. Only one process may change a directory, and only while etcd is stopped.
 
 pub(crate) mod build;
+mod database;
 pub mod destination;
 pub mod inspect;
 pub(crate) mod markers;
@@ -47,6 +48,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use druid_etcd_format::Revision;
+use druid_upgrade::etcd::version::Minor;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use thiserror::Error;
@@ -67,6 +69,8 @@ pub struct DataDir {
     exchanged: &'static str,
     /// etcd's `--wal-dir`, unless that is `member/wal`. Only builds use it.
     wal: Option<PathBuf>,
+    /// The version of the etcd that will start on the data, if it is known.
+    etcd_version: Option<Minor>,
 }
 
 /// Why an operation failed. The data directory is unchanged, except after [`Self::WalNotReplaced`].
@@ -156,6 +160,7 @@ impl DataDir {
             name: name.to_owned(),
             exchanged: "",
             wal: None,
+            etcd_version: None,
             path,
         };
         Ok(if dir.is_mount_point() {

@@ -192,7 +192,8 @@ fn secondary(
         from: from.clone(),
         to: renewing::open(flags, Env::of_process())?,
         period: args.secondary_backup_sync_period.0.max(MIN_SYNC_PERIOD),
-        collector: retention.map(|it| Collector::new(it, parts_of(provider))),
+        collector: retention
+            .map(|it| Collector::new(it, parts_of(provider), args.store.temporary().to_owned())),
         unreadable: Vec::new(),
     })
 }

@@ -27,8 +27,9 @@ use druid_sidecar_core::shared::VolumeRecord;
 use druid_sidecar_core::{fence, set_back};
 use druid_upgrade::etcd::member::MemberId;
 use druid_upgrade::etcd::member_files::MemberFiles;
+use druid_upgrade::etcd::version::Minor;
 use thiserror::Error;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::task::JoinError;
 
 use super::blocking::blocking;
@@ -58,19 +59,33 @@ pub(crate) enum DataError {
 pub(crate) struct DataVolume {
     dir: DataDir,
     namespace: Option<String>,
+    /// The version of the etcd that last requested a start.
+    etcd_version: watch::Sender<Option<Minor>>,
 }
 
 impl DataVolume {
     /// `namespace` is `POD_NAMESPACE`. Without it, the volume's owner is not checked.
     pub(crate) fn new(dir: DataDir, namespace: Option<String>) -> Self {
-        Self { dir, namespace }
+        Self {
+            dir,
+            namespace,
+            etcd_version: watch::Sender::new(None),
+        }
+    }
+
+    /// Makes every later check judge the data for this version of etcd.
+    pub(crate) fn set_etcd_version(&self, version: Option<Minor>) {
+        self.etcd_version.send_replace(version);
     }
 
     async fn run<T: Send + 'static, E: Into<DataError>>(
         &self,
         work: impl FnOnce(&DataDir) -> Result<T, E> + Send + 'static,
     ) -> Result<T, DataError> {
-        let dir = self.dir.clone();
+        let dir = self
+            .dir
+            .clone()
+            .for_etcd_version(*self.etcd_version.borrow());
         blocking(move || work(&dir).map_err(Into::into)).await
     }
 

@@ -161,6 +161,7 @@ impl Initializer {
             last_wait: None,
         };
         let mut store_cache = StoreCache::default();
+        self.data.set_etcd_version(request.version);
 
         loop {
             // The configured members may change while this member waits.

@@ -159,7 +159,7 @@ impl Secondary {
             to,
             Limits::default(),
             MAX_CONCURRENT_CHAINS,
-            false,
+            copy::ExistingBackups::Keep,
             Channel::Log,
         )
         .await?;
@@ -362,7 +362,7 @@ mod tests {
             deltas: SignedDuration::ZERO,
             window: SignedDuration::ZERO,
         };
-        Collector::new(policy, Parts::Copied)
+        Collector::new(policy, Parts::Copied, std::env::temp_dir())
     }
 
     #[tokio::test(flavor = "multi_thread")]

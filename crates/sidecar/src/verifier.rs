@@ -7,6 +7,7 @@ use druid_backup::meter::{Channel, Meter};
 use druid_backup::restore::base::BaseDownload;
 use druid_backup::restore::database::{self, Replayed, RestoreError};
 use druid_backup::restore::progress::BesideEtcd;
+use druid_backup::restore::read::ReadError;
 use druid_backup::restore::source::RestoreSource;
 use druid_backup::restore::verification::RestoreTest;
 use druid_backup_core::auth::{AuthLoss, UserNames};
@@ -51,7 +52,7 @@ impl Verifier {
     }
 
     /// Verifies the named full snapshot. Returns `name`, `lastRevision`, and the stored object's `sizeBytes` and
-    /// `sha256`. Fails if the snapshot is corrupt.
+    /// `sha256`. Fails if the snapshot is not restorable, or if the member that took it would not restart.
     pub(crate) async fn verify(&self, name: &str) -> Result<Value, NoSnapshot> {
         let name = name.to_owned();
         self.run_exclusively(move |this, runtime, listing| {
@@ -116,6 +117,10 @@ impl Verifier {
             progress: &BesideEtcd(&meter),
         };
         let (base, sha256) = download.outline_and_stored_digest().map_err(unreadable)?;
+        if let Some(finding) = base.summary.finding_preventing_upgrade() {
+            let why = format!("etcd does not start on its database: {finding}");
+            return Err(unreadable(ReadError::Damaged(why)));
+        }
 
         Ok(json!({
             "name": name,
@@ -257,7 +262,7 @@ impl Verifier {
 
 /// Joins the warnings of a test restore into the one field that every operator copies to the task's status.
 fn warning(replayed: &Replayed, current_users: Option<&UserNames>) -> Option<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(replayed.base_warning());
     if let (Some(current), Some(restored)) = (current_users, &replayed.users) {
         warnings.extend(AuthLoss::between(current, restored).map(|loss| loss.to_string()));
     }

@@ -172,7 +172,7 @@ macro_rules! store_args {
             #[arg(id = concat!($dash, "min-chunk-size"), long = concat!($dash, "min-chunk-size"),
                 default_value_t = SMALLEST_PART, value_parser = bytes, value_name = "BYTES")]
             min_chunk: u64,
-            /// Directory for delta snapshots that await upload, stored as unnamed temporary files
+            /// Directory for unnamed temporary files: delta snapshots that await upload, and the page structure of a full snapshot that is verified
             #[arg(id = concat!($dash, "snapstore-temp-directory"),
                 long = concat!($dash, "snapstore-temp-directory"),
                 default_value = "/tmp", value_name = "DIR", hide = !$dash.is_empty())]

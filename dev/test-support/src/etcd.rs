@@ -267,6 +267,12 @@ impl Node {
         }
     }
 
+    pub fn has_exited(&mut self) -> bool {
+        self.child
+            .as_mut()
+            .is_none_or(|child| child.try_wait().unwrap().is_some())
+    }
+
     /// Waits until the process exits.
     pub fn await_end(&mut self) {
         let child = self.child.as_mut().unwrap();

@@ -12,6 +12,7 @@
 
 pub mod ca;
 pub mod cluster;
+pub mod damage;
 pub mod docs;
 pub mod etcd;
 pub mod etcd_gateway;

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use druid_etcd_format::Revision;
+use druid_etcd_format::scan::Findings;
 
 use super::cut::Cut;
 use crate::agreement::{Agreement, Comparison};
+use crate::auth::AuthState;
 use crate::listing::{Listing, Object};
 use crate::names::Key;
 
@@ -16,8 +18,12 @@ pub struct ReadSoFar {
     pub actual_revisions: BTreeMap<Key, Revision>,
     /// The compaction revision of full snapshots, which is the lowest revision that they can restore.
     pub compacted: BTreeMap<Key, Revision>,
-    /// Corrupt objects, each with the reason.
+    /// The users and roles of full snapshots.
+    pub auth: BTreeMap<Key, AuthState>,
+    /// Corrupt objects that a restore cannot use, each with the reason.
     pub damaged: BTreeMap<Key, String>,
+    /// The findings in full snapshots that are corrupt, but that a restore can use.
+    pub tolerated: BTreeMap<Key, Findings>,
     /// Objects that a verification or a comparison skipped, each with the reason: their key is missing, or they were
     /// archived or deleted meanwhile.
     pub skipped: BTreeMap<Key, String>,
@@ -28,7 +34,27 @@ pub struct ReadSoFar {
     pub trusts_names: bool,
 }
 
+/// What the verification of a restorable full snapshot has shown.
+#[derive(Clone, Debug)]
+pub struct BaseFacts {
+    pub revision: Revision,
+    /// `None` if corruption hides the state.
+    pub auth: Option<AuthState>,
+    pub findings: Findings,
+}
+
 impl ReadSoFar {
+    pub fn record_base(&mut self, key: &Key, facts: BaseFacts) {
+        self.actual_revisions.insert(key.clone(), facts.revision);
+
+        if let Some(auth) = facts.auth {
+            self.auth.insert(key.clone(), auth);
+        }
+        if !facts.findings.is_empty() {
+            self.tolerated.insert(key.clone(), facts.findings);
+        }
+    }
+
     /// Returns whether neither the listing nor a read has shown the object to be corrupt.
     pub fn is_usable(&self, object: &Object) -> bool {
         object.readable() && !self.damaged.contains_key(&object.key)
@@ -37,6 +63,13 @@ impl ReadSoFar {
     /// Returns the usable snapshots of the selected timeline, oldest first.
     pub fn usable<'a>(&self, listing: &'a Listing) -> impl Iterator<Item = &'a Object> {
         listing.snapshots().iter().filter(|it| self.is_usable(it))
+    }
+
+    /// Returns the full snapshots from which a restore would lack data, each with the reason.
+    pub fn incomplete(&self) -> impl Iterator<Item = (&Key, &Findings)> {
+        self.tolerated
+            .iter()
+            .filter(|(_, findings)| findings.make_restore_incomplete())
     }
 
     /// Returns why an object is not usable.
@@ -76,6 +109,14 @@ impl ReadSoFar {
             Some(agreement) => Ok(*agreement),
             None if self.trusts_names => Ok(Agreement::Unknown),
             None => Err(comparison),
+        }
+    }
+
+    /// Returns a copy in which no full snapshot and no comparison has to be read.
+    pub(crate) fn trusting_names(&self, listing: &Listing) -> Self {
+        Self {
+            trusts_names: true,
+            ..self.with_named_revisions(listing)
         }
     }
 

@@ -1,13 +1,14 @@
 //! The buckets other than `key` and `lease`.
 //!
 //! The restored cluster has new members and a new raft log, so the rows that describe the old cluster are dropped or
-//! replaced. All other rows are copied.
+//! replaced. All other rows are copied, unless etcd could not decode them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::{ReadAt, Reader, Row, Sink};
 use druid_etcd_format::mvcc::{Alarm, AlarmKind, RowKey, bucket, meta};
+use druid_etcd_format::scan::is_restorable_row;
 use druid_upgrade::etcd::version::{MINORS, Minor};
 
 use super::plan::Plan;
@@ -38,6 +39,7 @@ fn storage_version(base_meta: &Rows) -> Option<Minor> {
 pub(super) fn write_fixed<S: ReadAt, K: Sink>(
     base: &mut Reader<S>,
     plan: &Plan,
+    version: Option<Minor>,
     sink: &mut K,
 ) -> Result<(), CopyError<S::Error, K::Error>> {
     let replaced = replaced_buckets(plan);
@@ -49,9 +51,26 @@ pub(super) fn write_fixed<S: ReadAt, K: Sink>(
     names.extend(base.names());
     for name in names.iter().map(Vec::as_slice) {
         if !replaced.contains_key(name) && !REPLAYED_BUCKETS.contains(&name) {
-            database::copy(base, name, sink)?;
+            copy_restorable_rows(base, name, version, sink)?;
         }
     }
+    Ok(())
+}
+
+/// `version` is the cluster version of the base.
+fn copy_restorable_rows<S: ReadAt, K: Sink>(
+    base: &mut Reader<S>,
+    name: &[u8],
+    version: Option<Minor>,
+    sink: &mut K,
+) -> Result<(), CopyError<S::Error, K::Error>> {
+    sink.bucket(name).map_err(CopyError::Write)?;
+    base.rows(name, |row: Row<'_>| {
+        if is_restorable_row(&row, version) {
+            sink.row(row.key, row.value).map_err(CopyError::Write)?;
+        }
+        Ok(())
+    })?;
     Ok(())
 }
 

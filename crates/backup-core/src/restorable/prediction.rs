@@ -11,12 +11,8 @@ use crate::point::Target;
 /// Predicts a restore of the latest revision. Unread objects are judged by their names.
 pub fn predict(listing: &Listing, known: &ReadSoFar, loss: Loss) -> Result<Route, Refusal> {
     let request = request_latest(listing, loss)?;
-    let assumed = ReadSoFar {
-        trusts_names: true,
-        ..known.with_named_revisions(listing)
-    };
 
-    match request.next(&assumed)? {
+    match request.next(&known.trusting_names(listing))? {
         RestoreStep::Replay(route) => Ok(route),
         // Not expected: the result of every read is known or assumed.
         RestoreStep::Read(_) => Err(request.explain_missing_base(known)),

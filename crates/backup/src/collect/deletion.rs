@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use druid_backup_core::locks::Locks;
 use druid_backup_core::names::{Key, Kind};
+use druid_backup_core::retention::Integrity;
 use druid_store::{ErrorKind, Listed, Store, StoreError};
 use jiff::Timestamp;
 
@@ -27,7 +28,7 @@ pub struct CollectionSummary {
     /// Number of objects skipped because they are still immutable.
     pub immutable: u64,
     /// The newest full snapshot, if it is known to be corrupt.
-    pub corrupt_base: Option<Key>,
+    pub corrupt_base: Option<(Key, Integrity)>,
     /// The last error.
     pub error: Option<StoreError>,
 }

@@ -26,7 +26,7 @@ use crate::restore::copy_object::CopyObjectError;
 use crate::restore::read::ReadError;
 pub use guards::SourceDefect;
 pub use summary::{CopySummary, FailedCopy};
-pub use transfer::between;
+pub use transfer::{ExistingBackups, between};
 
 /// Copy snapshots from one backup store to another.
 ///
@@ -167,12 +167,18 @@ async fn open_and_copy(args: &Args) -> Result<CopySummary, CopyError> {
             .map(|days| SignedDuration::from_hours(24 * i64::from(days))),
     };
     let parallelism = args.max_parallel_copy_operations;
+    let existing = if args.accept_loss {
+        let temporary = args.to.temporary().to_owned();
+        ExistingBackups::Replace { temporary }
+    } else {
+        ExistingBackups::Keep
+    };
     let mut summary = between(
         (from, &source),
         to,
         limits,
         parallelism,
-        args.accept_loss,
+        existing,
         Channel::Stderr,
     )
     .await?;

@@ -29,8 +29,8 @@ use compare::{ClusterArgs, ConnectError};
 
 /// Verify the integrity of a backup store and report the latest restorable revision.
 ///
-/// Decompresses every snapshot of every timeline and verifies its checksum, every database page and every delta event.
-/// Checks that no revisions are missing, that overlapping snapshots agree, and that only one cluster writes to the
+/// Decompresses every snapshot of every timeline and verifies its checksum, every page and record of a database, and every
+/// delta event. Checks that no revisions are missing, that overlapping snapshots agree, and that only one cluster writes to the
 /// store. Writes nothing to the store. Unnamed temporary files in --temp-dir hold the page structure of two databases
 /// at a time, and a complete database only while it is compared with another snapshot.
 ///
@@ -211,7 +211,9 @@ fn read_all(
         compare_overlaps(runtime, location, &read, &mut known, directory)?;
         all.actual_revisions.extend(known.actual_revisions);
         all.compacted.extend(known.compacted);
+        all.auth.extend(known.auth);
         all.damaged.extend(known.damaged);
+        all.tolerated.extend(known.tolerated);
         all.skipped.extend(known.skipped);
         all.compared.extend(known.compared);
     }

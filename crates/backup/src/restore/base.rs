@@ -1,4 +1,4 @@
-//! Downloads a full snapshot, and verifies its checksum and every page.
+//! Downloads a full snapshot, verifies its checksum, and [scans](druid_etcd_format::scan) its database.
 //!
 //! A restore stores the complete database. A verification stores only its [`Outline`], and runs the same checks on that.
 
@@ -6,13 +6,16 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use druid_backup_core::auth::AuthState;
 use druid_backup_core::listing::Object;
+use druid_backup_core::restorable::BaseFacts;
+use druid_backup_core::retention::Integrity;
 use druid_common::files::read_at::FileAt;
 use druid_common::files::scratch::Scratch;
 use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::{Outline, OutlineWriter, ReadAt};
 use druid_etcd_format::snapshot_file::{
-    self, Digested, Extent, SnapshotDamage, SnapshotSummary, VerifyError, hex,
+    self, Database, Digested, Extent, SnapshotDamage, SnapshotSummary, hex,
 };
 use druid_store::codec::{Unpack, unpack};
 use druid_store::location::Location;
@@ -24,7 +27,7 @@ use super::pipeline::{self, Pipeline};
 use super::progress::{ObservedFile, Observer, Progress};
 use super::read::{self, LIMIT, PIECE, ReadError};
 
-/// A verified full snapshot on local disk.
+/// A full snapshot on local disk that a restore can use. Its summary has the findings that a restore tolerates.
 #[derive(Debug)]
 pub struct Base<F = FileAt<Scratch>> {
     /// An unnamed file with the database and its checksum.
@@ -34,8 +37,25 @@ pub struct Base<F = FileAt<Scratch>> {
     pub holds: Revision,
 }
 
-/// A verified full snapshot whose long values read as zeros.
+/// A full snapshot in which the values of etcd's keys read as zeros.
 pub type OutlinedBase = Base<Outline<FileAt<Scratch>>>;
+
+impl<F: ReadAt> Base<F> {
+    /// Returns what a restore must know about this snapshot to plan its route.
+    pub(super) fn facts(&self) -> BaseFacts {
+        BaseFacts {
+            revision: self.holds,
+            auth: AuthState::of_database(Database::of(&self.file)).ok(),
+            findings: self.summary.findings.clone(),
+        }
+    }
+}
+
+/// A full snapshot whose checksum is valid.
+struct Scanned<F> {
+    file: F,
+    summary: SnapshotSummary,
+}
 
 pub struct BaseDownload<'a> {
     pub runtime: &'a Handle,
@@ -60,18 +80,42 @@ impl BaseDownload<'_> {
         let digested = self.download(snapshot, |piece| scratch.append(piece))?;
 
         let file = FileAt::new(scratch).map_err(ReadError::Spool)?;
-        self.verify_pages(file, digested)
+        self.require_restorable(self.scan(file, digested)?)
     }
 
     /// Stores only the outline.
     pub fn outline(&self) -> Result<OutlinedBase, ReadError> {
-        self.outline_from(self.stored())
+        self.require_restorable(self.outline_from(self.stored())?)
+    }
+
+    /// Returns whether the snapshot is intact, and otherwise where it was corrupted, with a description. Stores only the outline.
+    pub(super) fn integrity(&self) -> Result<(Integrity, String), ReadError> {
+        let scanned = match self.outline_from(self.stored()) {
+            Err(ReadError::Damaged(why)) => return Ok((Integrity::CorruptInStore, why)),
+            scanned => scanned?,
+        };
+
+        Ok(match self.require_restorable(scanned) {
+            Ok(base) if base.summary.findings.is_empty() => (Integrity::Intact, String::new()),
+            Ok(base) => (
+                Integrity::CorruptAtSource {
+                    is_restorable: true,
+                },
+                base.summary.findings.to_string(),
+            ),
+            Err(error) => (
+                Integrity::CorruptAtSource {
+                    is_restorable: false,
+                },
+                error.to_string(),
+            ),
+        })
     }
 
     /// Like [`Self::outline`], and also returns the hexadecimal SHA-256 of the stored bytes.
     pub fn outline_and_stored_digest(&self) -> Result<(OutlinedBase, String), ReadError> {
         let digest = Arc::default();
-        let base = self.outline_from(HashingReader {
+        let scanned = self.outline_from(HashingReader {
             stored: self.stored(),
             digest: Arc::clone(&digest),
         })?;
@@ -81,17 +125,20 @@ impl BaseDownload<'_> {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        Ok((base, hex(&digest.finalize())))
+        Ok((self.require_restorable(scanned)?, hex(&digest.finalize())))
     }
 
-    fn outline_from(&self, stored: impl Read + Send + 'static) -> Result<OutlinedBase, ReadError> {
+    fn outline_from(
+        &self,
+        stored: impl Read + Send + 'static,
+    ) -> Result<Scanned<Outline<FileAt<Scratch>>>, ReadError> {
         let mut scratch = self.scratch()?;
         let snapshot = self.open(stored)?;
         let mut writer = OutlineWriter::new(&snapshot.head).map_err(SnapshotDamage::from)?;
         let digested = self.download(snapshot, |piece| scratch.append(&writer.feed(piece)))?;
 
         let file = FileAt::new(scratch).map_err(ReadError::Spool)?;
-        self.verify_pages(writer.finish(file), digested)
+        self.scan(writer.finish(file), digested)
     }
 
     fn scratch(&self) -> Result<Scratch, ReadError> {
@@ -157,20 +204,27 @@ impl BaseDownload<'_> {
         Ok(())
     }
 
-    /// Verifies every page, and that the database reaches the revision in the object's name.
-    fn verify_pages<F: ReadAt<Error = io::Error>>(
+    fn scan<F: ReadAt<Error = io::Error>>(
         &self,
         file: F,
         digested: Digested,
-    ) -> Result<Base<F>, ReadError> {
+    ) -> Result<Scanned<F>, ReadError> {
         self.progress
             .start_stage("verifying the full snapshot", Some(digested.bytes))
             .map_err(ReadError::Spool)?;
         let summary = snapshot_file::summarize(ObservedFile(&file, self.progress), digested)
-            .map_err(|error| match error {
-                VerifyError::Damage(damage) => damage.into(),
-                VerifyError::Read(error) => ReadError::Spool(error),
-            })?;
+            .map_err(ReadError::Spool)?;
+        Ok(Scanned { file, summary })
+    }
+
+    /// Checks that a restore can copy the database, and that the database reaches the revision in the object's name.
+    fn require_restorable<F>(
+        &self,
+        Scanned { file, summary }: Scanned<F>,
+    ) -> Result<Base<F>, ReadError> {
+        if summary.findings.preventing_restore().is_some() {
+            return Err(SnapshotDamage::Database(Box::new(summary.findings)).into());
+        }
 
         let named = self.object.key.name.last();
         let Some(holds) = Revision::new(summary.revision).filter(|holds| *holds >= named) else {

@@ -3,7 +3,7 @@
 use druid_backup_core::codec::Codec;
 use druid_backup_core::compaction::{self, NotAdmitted};
 use druid_backup_core::listing::{Object, time_of_next_full};
-use druid_backup_core::names::{Name, UnixSeconds};
+use druid_backup_core::names::{Key, Name, UnixSeconds};
 use druid_backup_core::replay::Plan;
 use druid_common::clock;
 use druid_common::files::read_at::FileAt;
@@ -35,6 +35,10 @@ pub enum CompactError {
     Restore(#[from] RestoreError),
     #[error("the compacted database failed verification: {0}")]
     ReadBack(ReadBackError),
+    #[error(
+        "{0} is corrupt, and a compaction would hide that; repair the member, and take a new full snapshot"
+    )]
+    IncompleteBase(Box<Key>),
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The system clock is set before 1970.
@@ -71,6 +75,12 @@ pub fn compact(
         // The snapshot of a restore is compacted already, and another would pass for that of a running cluster.
         let object = replayed.chain.base.clone();
         return Ok(Compacted { replayed, object });
+    }
+    // The new snapshot would hide what is missing, and then supersede the older backups.
+    if replayed.base.findings.make_restore_incomplete() {
+        return Err(CompactError::IncompleteBase(Box::new(
+            replayed.chain.base.key,
+        )));
     }
     let (file, revision) = (FileAt::new(file).map_err(disk)?, replayed.report.revision);
     verify_database(&file, revision, progress).map_err(CompactError::ReadBack)?;

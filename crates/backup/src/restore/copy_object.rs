@@ -114,8 +114,11 @@ fn pass(
     }
 }
 
-/// Returns whether an object is intact.
-pub(crate) fn is_whole(location: Location, object: Object) -> JoinHandle<Result<bool, ReadError>> {
+/// Returns whether an object is what was uploaded. Only [`super::integrity`] shows whether a restore can use it.
+pub(crate) fn has_valid_checksum(
+    location: Location,
+    object: Object,
+) -> JoinHandle<Result<bool, ReadError>> {
     spawn_blocking(
         move || match verify(&Handle::current(), &location, &object, &Unobserved) {
             Ok(()) => Ok(true),

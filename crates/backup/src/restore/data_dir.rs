@@ -13,10 +13,10 @@ use druid_common::files::read_at::FileAt;
 use druid_common::files::writeback;
 use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd_format::Revision;
-use druid_etcd_format::bolt::{self, ReadAt as _, WalkError};
+use druid_etcd_format::bolt::ReadAt as _;
 use druid_etcd_format::data_dir::Identity;
-use druid_etcd_format::data_dir::database::{RowDamage, Rows};
 use druid_etcd_format::data_dir::members;
+use druid_etcd_format::scan::{Finding, scan};
 use jiff::Timestamp;
 use thiserror::Error;
 
@@ -77,9 +77,10 @@ pub enum ReadBackError {
     /// The progress observer has stopped the verification before the first read.
     #[error(transparent)]
     Aborted(io::Error),
-    /// A page or a row is corrupt or unreadable.
     #[error(transparent)]
-    Walk(#[from] WalkError<io::Error, RowDamage>),
+    Read(io::Error),
+    #[error(transparent)]
+    Corrupt(Finding),
     #[error("found revision {found}, expected {expected}")]
     WrongRevision { found: Revision, expected: Revision },
 }
@@ -176,7 +177,8 @@ pub(super) fn reader(database: &File) -> Result<FileAt, RestoreDirError> {
     file.map_err(|error| RestoreDirError::ReadBack(ReadBackError::Open(error)))
 }
 
-/// Verifies every page and row of a database, and its revision.
+/// Verifies that a database has the expected revision, that a restore can use it, and that etcd starts on it. A restore has
+/// already reported any other findings for its full snapshot.
 pub fn verify_database(
     file: &FileAt,
     expected: Revision,
@@ -186,12 +188,16 @@ pub fn verify_database(
         .start_stage("verifying the database", Some(file.size()))
         .map_err(ReadBackError::Aborted)?;
 
-    let mut rows = Rows::default();
-    bolt::walk(ObservedFile(file, progress), |row| {
-        rows.row(row.bucket, row.key, row.value)
-    })?;
+    let scanned = scan(ObservedFile(file, progress)).map_err(ReadBackError::Read)?;
+    let findings = &scanned.findings;
+    if let Some(finding) = findings
+        .preventing_restore()
+        .or(findings.preventing_start(None))
+    {
+        return Err(ReadBackError::Corrupt(finding.clone()));
+    }
 
-    let found = rows.done().revision;
+    let found = scanned.database.revision;
     if found != expected {
         return Err(ReadBackError::WrongRevision { found, expected });
     }

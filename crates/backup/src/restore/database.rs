@@ -16,7 +16,9 @@ use druid_backup_core::origin::Origin;
 use druid_backup_core::point::{Point, TimeWarning};
 use druid_backup_core::raft_index::{StartInputs, highest_start, recorded_start};
 use druid_backup_core::replay::{Plan, ReplayReport};
-use druid_backup_core::restorable::{Read, ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route};
+use druid_backup_core::restorable::{
+    Read, ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route, describe_corrupt_base,
+};
 use druid_common::clock;
 use druid_etcd_format::bolt::{DrainError, Sink};
 use druid_etcd_format::snapshot_file::{Database, SnapshotSummary};
@@ -57,6 +59,14 @@ pub struct Replayed {
     pub raft_index: u64,
     /// Size of the new database.
     pub bytes: u64,
+}
+
+impl Replayed {
+    /// Describes the corruption in the full snapshot that the replay has used, if there is any.
+    pub fn base_warning(&self) -> Option<String> {
+        let findings = &self.base.findings;
+        (!findings.is_empty()).then(|| describe_corrupt_base(&self.chain.base.key, findings))
+    }
 }
 
 #[derive(Debug, Error)]
@@ -171,7 +181,9 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
         // The volume may not have room for an abandoned attempt beside the next download.
         let sink = (output.open)().map_err(output_error)?;
         let step = request.next(evidence.known)?;
-        let is_comparison = matches!(step, RestoreStep::Read(Read::Compare(_)));
+        // A comparison can be optional, and so is every snapshot that would replace an incomplete base.
+        let may_be_optional = matches!(step, RestoreStep::Read(Read::Compare(_)))
+            || evidence.known.incomplete().next().is_some();
         let outcome = match step {
             RestoreStep::Read(read) => evidence
                 .read(read, progress)
@@ -186,12 +198,13 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
             Ok(Some((mut replayed, finished))) => {
                 replayed.time_warning =
                     request.time_warning(evidence.known, replayed.point.revision);
+                report_corrupt_bases(&replayed, evidence.known, progress).map_err(output_error)?;
                 return Ok((replayed, finished));
             }
             Ok(None) => {}
-            // Some comparisons are optional. A required one is requested again, and then fails the restore.
+            // A required object is requested again, and then fails the restore.
             Err(ReplayFailure::Object(key, ReadError::Store(error)))
-                if is_comparison
+                if may_be_optional
                     && (error.is_unretrievable() || error.key_error().is_some())
                     && !evidence.known.skipped.contains_key(&*key) =>
             {
@@ -253,11 +266,14 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
             .first_omitted
             .or_else(|| evidence.time_of(source.listing, chain.to.next())),
     };
+    let mut corrupt = evidence.known.damaged.clone();
+    corrupt.extend(avoided_bases(evidence.known, &chain));
+
     let replayed = Replayed {
         chain,
         point,
         lost,
-        corrupt: evidence.known.damaged.clone(),
+        corrupt,
         time_warning: None,
         origin,
         report: written.report,
@@ -269,6 +285,30 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
         bytes,
     };
     Ok((replayed, finished))
+}
+
+/// Returns the incomplete full snapshots that the chain does not use, with the reasons.
+fn avoided_bases(known: &ReadSoFar, chain: &Chain) -> Vec<(Key, String)> {
+    known
+        .incomplete()
+        .filter(|(key, _)| **key != chain.base.key)
+        .map(|(key, findings)| (key.clone(), findings.to_string()))
+        .collect()
+}
+
+/// Only the end of a restore shows whether it has used or skipped a corrupt full snapshot that is restorable.
+fn report_corrupt_bases(
+    replayed: &Replayed,
+    known: &ReadSoFar,
+    progress: &dyn Observer,
+) -> io::Result<()> {
+    for (key, why) in avoided_bases(known, &replayed.chain) {
+        progress.observe(Progress::Damaged(&key, &why))?;
+    }
+    if let Some(warning) = replayed.base_warning() {
+        progress.warn(&warning);
+    }
+    Ok(())
 }
 
 /// Returns the raft index of the new database. [`druid_backup_core::raft_index`] explains why it is raised.

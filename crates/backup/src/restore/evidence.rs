@@ -101,9 +101,7 @@ impl<'a> Evidence<'a> {
         let base = base.map_err(|error| (object.key.clone(), error))?;
         let compacted = compaction_revision(Database::of(&base.file))
             .map_err(|error| unreadable_database(object, error))?;
-        self.known
-            .actual_revisions
-            .insert(object.key.clone(), base.holds);
+        self.known.record_base(&object.key, base.facts());
         self.known.compacted.insert(object.key.clone(), compacted);
         Ok(base)
     }

@@ -7,8 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::names::Kind;
-use druid_backup_core::restorable::ReadSoFar;
-use druid_etcd_format::Revision;
+use druid_backup_core::restorable::{BaseFacts, ReadSoFar};
 use druid_store::location::Location;
 use tokio::runtime::Handle;
 
@@ -22,7 +21,8 @@ pub(crate) use super::survey_error::SurveyError;
 const PARALLEL_READS: usize = 2;
 
 enum ObjectCheck {
-    Whole(Option<Revision>),
+    Base(BaseFacts),
+    IntactDelta,
     Damaged(String),
 }
 
@@ -67,9 +67,7 @@ fn note(
 ) {
     let key = object.key.clone();
     match (known.as_mut(), found) {
-        (Ok(known), Ok(ObjectCheck::Whole(Some(holds)))) => {
-            known.actual_revisions.insert(key, holds);
-        }
+        (Ok(known), Ok(ObjectCheck::Base(facts))) => known.record_base(&key, facts),
         (Ok(known), Ok(ObjectCheck::Damaged(why))) => {
             known.damaged.insert(key, why);
         }
@@ -85,7 +83,7 @@ fn note(
         (Ok(_), Err(error @ (ReadError::Damaged(_) | ReadError::Store(_)))) => {
             *known = Err(Box::new(SurveyError::Object { object: key, error }));
         }
-        (Ok(_), Ok(ObjectCheck::Whole(None))) | (Err(_), _) => {}
+        (Ok(_), Ok(ObjectCheck::IntactDelta)) | (Err(_), _) => {}
     }
 }
 
@@ -111,13 +109,13 @@ fn read_one(
             };
             download
                 .outline()
-                .map(|base| ObjectCheck::Whole(Some(base.holds)))
+                .map(|base| ObjectCheck::Base(base.facts()))
         }
         Kind::Delta { .. } => {
             progress
                 .advance(object.bytes.unwrap_or(0))
                 .map_err(ReadError::Spool)?;
-            read::events(runtime, location, object, |_| Ok(())).map(|_| ObjectCheck::Whole(None))
+            read::events(runtime, location, object, |_| Ok(())).map(|_| ObjectCheck::IntactDelta)
         }
     };
     match read {

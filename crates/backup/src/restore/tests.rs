@@ -3,6 +3,8 @@
 mod agreement;
 mod cases;
 mod copying;
+mod corrupt_member;
+mod corruption;
 mod disk;
 mod etcd;
 mod flips;
@@ -39,6 +41,7 @@ use druid_store::location::Location;
 use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
+use test_support::damage::Damage;
 use tokio::runtime::Runtime;
 
 use super::compact::{CompactError, Compacted, compact};
@@ -339,6 +342,13 @@ impl History {
         Self::snapshot(self.rows(to), leases, Rows::new())
     }
 
+    /// Like [`Self::full`], from a member whose database is corrupt.
+    fn damaged(&self, to: i64, damage: Damage) -> Vec<u8> {
+        let mut snapshot = self.full(to, &[]);
+        damage.apply_to(&mut snapshot);
+        with_digest(&snapshot[..snapshot.len() - 32])
+    }
+
     /// Like [`Self::full`], after a compaction at revision `at`. The history must have no deletions.
     fn compacted(&self, to: i64, at: i64) -> Vec<u8> {
         let rows = self.compacted_rows(to, at);
@@ -375,19 +385,7 @@ impl History {
         });
         buckets.insert(bucket::LEASE, leases.collect());
         buckets.insert(bucket::META, marks);
-        let mut writer = Writer::new(PageSize::DEFAULT);
-        for (name, rows) in buckets {
-            writer.bucket(name).unwrap();
-            for (key, value) in rows {
-                writer.row(&key, &value).unwrap();
-            }
-        }
-        let finish = writer.finish();
-        let mut file = finish.metas;
-        file.append(writer.out());
-        let digest = Sha256::digest(&file);
-        file.extend_from_slice(&digest);
-        file
+        snapshot_of(buckets)
     }
 
     /// Returns an uncompressed delta in which revision N has the timestamp 10 N.
@@ -414,6 +412,24 @@ impl History {
         encoder.finish(&mut out).unwrap();
         out
     }
+}
+
+fn snapshot_of(buckets: BTreeMap<&[u8], Rows>) -> Vec<u8> {
+    let mut writer = Writer::new(PageSize::DEFAULT);
+    for (name, rows) in buckets {
+        writer.bucket(name).unwrap();
+        for (key, value) in rows {
+            writer.row(&key, &value).unwrap();
+        }
+    }
+
+    let mut file = writer.finish().metas;
+    file.append(writer.out());
+    with_digest(&file)
+}
+
+fn with_digest(database: &[u8]) -> Vec<u8> {
+    [database, &Sha256::digest(database)].concat()
 }
 
 fn packed(packing: Packing, bytes: &[u8]) -> Vec<u8> {

@@ -203,6 +203,9 @@ impl Run<'_> {
                 format!("{key} is corrupt: {why}; older snapshots still cover its revisions"),
             ));
         }
+        if let Some(warning) = replayed.base_warning() {
+            return Err(Stop(Verdict::NotRestorable, warning));
+        }
         FileAt::new(file).map_err(of_disk)
     }
 

@@ -86,6 +86,8 @@ pub(super) struct Driver {
     outdated: Option<Key>,
     /// An outdated snapshot for which a full snapshot was taken. With a wrong clock, it can remain in the newest chain.
     replaced: Option<Key>,
+    /// Whether this member has stored a full snapshot since the last [`Action::CancelAll`].
+    has_taken_full: bool,
     collector: Arc<Mutex<Collector>>,
     finished: bool,
     chance: SmallRng,
@@ -154,7 +156,11 @@ impl Driver {
         let (event_sender, capture_events) = mpsc::channel(4);
         let compares_history = options.config.delta_period.is_some();
         Self {
-            collector: Arc::new(Mutex::new(Collector::new(options.retention, options.parts))),
+            collector: Arc::new(Mutex::new(Collector::new(
+                options.retention,
+                options.parts,
+                options.temporary.clone(),
+            ))),
             machine,
             options,
             etcd,
@@ -185,6 +191,7 @@ impl Driver {
             stored_auth: None,
             outdated: None,
             replaced: None,
+            has_taken_full: false,
             finished: false,
             chance: SmallRng::seed_from_u64(now().subsec_nanosecond().unsigned_abs().into()),
         }
@@ -392,9 +399,10 @@ impl Driver {
             Completion::Delta(id, outcome, took) => self.on_delta(id, outcome, took),
             Completion::Collected(round) => {
                 if let Ok(CollectionSummary {
-                    corrupt_base: Some(key),
+                    corrupt_base: Some((key, integrity)),
                     ..
                 }) = &round
+                    && integrity.is_repaired_by_new_snapshot(self.has_taken_full)
                 {
                     self.feed(corrupt(key));
                 }
@@ -447,6 +455,7 @@ impl Driver {
         match outcome {
             Ok(Some(object)) => {
                 tracing::info!(object = %object.key, ?took, "full snapshot taken");
+                self.has_taken_full = true;
                 self.stored_auth = auth;
                 self.replaced = self.outdated.take();
                 self.audit_after_full();
@@ -611,6 +620,7 @@ impl Driver {
         self.capture = None;
         self.end = None;
         self.own = None;
+        self.has_taken_full = false;
         self.standing.send_replace(None);
         self.files.clear();
     }

@@ -62,7 +62,7 @@ async fn locked_objects_are_not_retried_in_every_run() {
         s3_variables(credentials.path(), &server.url, S3_SECRET),
         TIMEOUT,
     );
-    let mut collector = Collector::new(KEEP_NEWEST, Parts::Copied);
+    let mut collector = Collector::new(KEEP_NEWEST, Parts::Copied, std::env::temp_dir());
     for _ in 0..3 {
         let round = collector
             .run(&location, "2026-01-02T00:00:00Z".parse().unwrap())
@@ -85,7 +85,7 @@ async fn garbage_collection_waits_for_the_lock_to_expire() {
     put_bytes(&*store, NEW, intact[..].into()).await.unwrap();
     let round = async || {
         let now = clock::now();
-        Collector::new(KEEP_NEWEST, Parts::Copied)
+        Collector::new(KEEP_NEWEST, Parts::Copied, std::env::temp_dir())
             .run(&open(server.variables(), TIMEOUT), now)
             .await
             .unwrap()

@@ -48,7 +48,7 @@ fn collector() -> Collector {
         deltas: SignedDuration::ZERO,
         window: SignedDuration::ZERO,
     };
-    Collector::new(policy, Parts::Copied)
+    Collector::new(policy, Parts::Copied, std::env::temp_dir())
 }
 
 fn location(store: &Failing) -> Location {
@@ -233,7 +233,7 @@ async fn chain_is_kept_until_an_intact_full_snapshot_supersedes_it() {
     let newest = format!("p/v2/Full-00000000-00000080-{}.gz", now().as_second());
     std::fs::write(root.path().join(&newest), &FULL[..300]).unwrap();
     assert_eq!(
-        round(&store).await.corrupt_base.unwrap().to_string(),
+        round(&store).await.corrupt_base.unwrap().0.to_string(),
         newest
     );
     // Two intact full snapshots and the corrupt one remain, with the deltas after the last intact one.

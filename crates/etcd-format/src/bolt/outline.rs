@@ -1,4 +1,4 @@
-//! The *outline* of a database: its structure, its keys and its short values. All other bytes read as zeros.
+//! The *outline* of a database: everything that a [scan](crate::scan) reads. The values of etcd's keys read as zeros.
 //!
 //! [`super::Reader`] needs random access, but a download is sequential. A verification therefore stores the outline, which
 //! is a small part of a typical database, and walks that instead of a complete copy.
@@ -6,7 +6,8 @@
 //! # Invariant
 //!
 //! A walk of the outline reports the same corruption and the same rows as a walk of the database, except for the content
-//! of values that are longer than [`MAX_VALUE_BYTES`].
+//! of [`KeyValue::value`]. No other record of etcd has a field with that number, so every record decodes as it does in the
+//! database.
 //!
 //! A sequential reader cannot know which pages are in use: a free page keeps its old header, and a value can imitate one.
 //! Every page that starts with its own ID therefore counts as a node, and a byte is kept if any such node needs it.
@@ -22,13 +23,17 @@ use std::ops::Range;
 
 use super::read::{self, ReadAt};
 use super::{BoltDamage, ELEMENT, HEADER, IS_BUCKET, LEAF, grow, u16_at, u32_at, u64_at};
+use crate::mvcc::KeyValue;
 
-/// The compaction markers and the auth state are shorter.
-const MAX_VALUE_BYTES: u64 = 64;
+/// A shorter record is kept whole, because a separate fragment would save little.
+const MAX_WHOLE_RECORD_BYTES: u64 = 64;
 /// A larger node is kept whole, which bounds the number of ranges that wait for later pages.
 const MAX_OUTLINED_NODE_BYTES: u64 = 16 << 20;
 const FRAGMENT_HEADER: usize = 8;
 const META_PAGES: u64 = 2;
+
+/// The start and the end of ranges, lowest first. They can overlap.
+type Ranges = BinaryHeap<Reverse<(u64, u64)>>;
 
 /// Converts a database that arrives in chunks of any size.
 #[derive(Debug)]
@@ -36,8 +41,10 @@ pub struct OutlineWriter {
     page_size: usize,
     /// The received bytes that do not fill a page yet.
     partial_page: Vec<u8>,
-    /// The start and the end of the file ranges that remain to be kept, lowest first. They can overlap.
-    needed: BinaryHeap<Reverse<(u64, u64)>>,
+    /// The file ranges that remain to be kept.
+    needed: Ranges,
+    /// The file ranges of the long records that start in a later page, and are then divided.
+    records: Ranges,
     /// For each page, the offset in the output at which its fragments end.
     page_ends: Vec<u64>,
 }
@@ -50,6 +57,7 @@ impl OutlineWriter {
             page_size,
             partial_page: Vec::new(),
             needed: BinaryHeap::from([Reverse((0, META_PAGES * page_size as u64))]),
+            records: Ranges::new(),
             page_ends: Vec::new(),
         })
     }
@@ -85,16 +93,45 @@ impl OutlineWriter {
     fn add_page(&mut self, page: &[u8], output: &mut Vec<u8>) {
         let id = self.page_ends.len() as u64;
         let page_start = id * page.len() as u64;
-        for range in needed_ranges(id, page) {
-            self.needed
-                .push(Reverse((page_start + range.start, page_start + range.end)));
+        let page_end = page_start + page.len() as u64;
+
+        let node = node_ranges(id, page);
+        let in_file =
+            |range: Range<u64>| Reverse((page_start + range.start, page_start + range.end));
+        self.needed.extend(node.needed.into_iter().map(in_file));
+        self.records.extend(node.records.into_iter().map(in_file));
+
+        while let Some(&Reverse((start, end))) = self.records.peek()
+            && start < page_end
+        {
+            self.records.pop();
+            let within_page = relative(&(start..end.min(page_end)), page_start);
+            self.keep_record(start..end, page.get(within_page).unwrap_or_default());
         }
 
-        while let Some(range) = self.take_needed_before(page_start + page.len() as u64) {
+        while let Some(range) = self.take_needed_before(page_end) {
             let within_page = relative(&range, page_start);
             output.extend(grow::length(within_page.start).to_le_bytes());
             output.extend(grow::length(within_page.len()).to_le_bytes());
             output.extend_from_slice(page.get(within_page).unwrap_or_default());
+        }
+    }
+
+    /// Keeps a record without the value of its key. `head` is the part of the record in its first page. If that part does not
+    /// show where the value is, the record is kept whole.
+    fn keep_record(&mut self, record: Range<u64>, head: &[u8]) {
+        let value =
+            KeyValue::locate_value(head).filter(|value| value.end <= record.end - record.start);
+        let Some(value) = value else {
+            self.needed.push(Reverse((record.start, record.end)));
+            return;
+        };
+
+        self.needed
+            .push(Reverse((record.start, record.start + value.start)));
+        if record.start + value.end < record.end {
+            self.needed
+                .push(Reverse((record.start + value.end, record.end)));
         }
     }
 
@@ -119,28 +156,42 @@ impl OutlineWriter {
     }
 }
 
-/// Returns what a walk reads if it arrives at this page, as offsets from the start of the page.
-fn needed_ranges(id: u64, page: &[u8]) -> Vec<Range<u64>> {
+/// What a walk reads if it arrives at a page, as offsets from the start of the page.
+struct NodeRanges {
+    needed: Vec<Range<u64>>,
+    /// The long records, of which only a part is needed.
+    records: Vec<Range<u64>>,
+}
+
+impl NodeRanges {
+    fn first_bytes(length: u64) -> Self {
+        let needed = 0..length;
+        Self {
+            needed: vec![needed],
+            records: Vec::new(),
+        }
+    }
+}
+
+fn node_ranges(id: u64, page: &[u8]) -> NodeRanges {
     if u64_at(page, 0) != Some(id) {
         // The header suffices for the walk to reject the page.
-        let header = 0..HEADER as u64;
-        return vec![header];
+        return NodeRanges::first_bytes(HEADER as u64);
     }
 
     let overflow_pages = u64::from(u32_at(page, 12).unwrap_or(0));
-    let whole_node = 0..(1 + overflow_pages) * page.len() as u64;
-    leaf_ranges(page, whole_node.end).unwrap_or_else(|| vec![whole_node])
+    let node_bytes = (1 + overflow_pages) * page.len() as u64;
+    leaf_ranges(page, node_bytes).unwrap_or_else(|| NodeRanges::first_bytes(node_bytes))
 }
 
-/// Returns the ranges of a leaf without its long values, or `None` if the node must be kept whole.
-fn leaf_ranges(first_page: &[u8], node_bytes: u64) -> Option<Vec<Range<u64>>> {
+/// Returns the ranges of a leaf, or `None` if the node must be kept whole.
+fn leaf_ranges(first_page: &[u8], node_bytes: u64) -> Option<NodeRanges> {
     if u16_at(first_page, 8)? != LEAF || node_bytes > MAX_OUTLINED_NODE_BYTES {
         return None;
     }
 
     let elements_end = HEADER + usize::from(u16_at(first_page, 10)?) * ELEMENT;
-    let header_and_elements = 0..elements_end as u64;
-    let mut ranges = vec![header_and_elements];
+    let mut ranges = NodeRanges::first_bytes(elements_end as u64);
 
     for element in (HEADER..elements_end).step_by(ELEMENT) {
         let field = |offset| u32_at(first_page, element + offset).map(u64::from);
@@ -153,10 +204,11 @@ fn leaf_ranges(first_page: &[u8], node_bytes: u64) -> Option<Vec<Range<u64>>> {
         }
 
         // The value of an inline bucket contains a leaf.
-        if is_bucket || value_bytes <= MAX_VALUE_BYTES {
-            ranges.push(key_start..key_end + value_bytes);
+        if is_bucket || value_bytes <= MAX_WHOLE_RECORD_BYTES {
+            ranges.needed.push(key_start..key_end + value_bytes);
         } else {
-            ranges.push(key_start..key_end);
+            ranges.needed.push(key_start..key_end);
+            ranges.records.push(key_end..key_end + value_bytes);
         }
     }
     Some(ranges)

@@ -1,11 +1,11 @@
-//! The bbolt reader. Any input yields rows or a [`BoltDamage`], never a panic. Memory use is one page, the IDs of the
-//! pages still to visit, and one bit per page.
+//! The bbolt reader. Any input yields rows or a [`BoltDamage`], never a panic. Memory use is one page, the branches
+//! above that page, and one bit per page.
 
 use std::collections::BTreeMap;
 
 use thiserror::Error;
 
-use super::tree::{Element, Page};
+use super::tree::{BranchKey, Element, Page};
 use super::{BoltDamage, FORMAT, HEADER, IS_BUCKET, LEAF, MAGIC, META, fnv1a, u32_at, u64_at};
 
 /// Random access to a file or a buffer.
@@ -126,6 +126,7 @@ pub struct Reader<S> {
     buckets: Vec<Bucket>,
     claimed: Pages,
     buffer: Vec<u8>,
+    wrong_branch_key: Option<BoltDamage>,
 }
 
 #[derive(Clone, Debug)]
@@ -165,6 +166,7 @@ impl<S: ReadAt> Reader<S> {
             buckets: Vec::new(),
             claimed: Pages::new(meta.pages),
             buffer: Vec::new(),
+            wrong_branch_key: None,
         };
         reader.buckets = reader.read_buckets()?;
         Ok(reader)
@@ -188,6 +190,12 @@ impl<S: ReadAt> Reader<S> {
     pub fn bytes_in_use(&self) -> u64 {
         let metas = 2;
         (self.claimed.count + metas).saturating_mul(self.meta.page_size as u64)
+    }
+
+    /// Returns the first [`BoltDamage::BranchKey`] in the pages visited so far. It fails no walk, because a walk does not
+    /// search by key and still yields every row.
+    pub fn wrong_branch_key(&self) -> Option<&BoltDamage> {
+        self.wrong_branch_key.as_ref()
     }
 
     /// Visits the rows of a bucket in key order. A missing bucket is treated as empty.
@@ -222,7 +230,12 @@ impl<S: ReadAt> Reader<S> {
                 let read = self.source.read_at(at, bytes);
                 read.map_err(WalkError::Read)?;
                 let leaf = Page::new(bytes, page, at)?.expect_leaf()?;
-                leaf.elements(&[], &mut row).map(drop)
+                match leaf.elements(&[], &mut row) {
+                    Err(WalkError::Damage(BoltDamage::KeyOrder { page, element })) => {
+                        Err(BoltDamage::InlineKeyOrder { page, element }.into())
+                    }
+                    visited => visited.map(drop),
+                }
             }
             Body::Tree { root } if again => {
                 // The first visit has already claimed these pages. A new bitmap still detects cycles.
@@ -276,10 +289,8 @@ impl<S: ReadAt> Reader<S> {
             let last = page.elements(&[], &mut |_| Ok::<(), WalkError<S::Error, V>>(()))?;
             return Ok(LastElement::Key(last.map(<[u8]>::to_vec)));
         }
-        let mut children = Vec::new();
-        page.children(&mut children)?;
         let none = BoltDamage::EmptyBranch { page: id };
-        Ok(LastElement::Child(children.pop().ok_or(none)?))
+        Ok(LastElement::Child(page.children()?.pop().ok_or(none)?.id))
     }
 
     /// The number of pages and the id of the last transaction.
@@ -321,23 +332,29 @@ impl<S: ReadAt> Reader<S> {
         mut visit: impl FnMut(Element<'_>) -> Result<(), WalkError<S::Error, V>>,
     ) -> Result<(), WalkError<S::Error, V>> {
         self.claimed.claim(root)?;
-        let mut todo = vec![root];
+        let mut todo: Vec<(u64, Option<BranchKey>)> = vec![(root, None)];
         let mut last = Vec::new();
-        while let Some(id) = todo.pop() {
+
+        while let Some((id, bound)) = todo.pop() {
             let page = self.page(id)?;
+            let wrong_bound = bound.filter(|bound| !is_lower_bound(bound.bytes(), &last, &page));
+
             if page.flags == LEAF {
                 if let Some(key) = page.elements(&last, &mut visit)? {
                     last.clear();
                     last.extend_from_slice(key);
                 }
             } else {
-                let from = todo.len();
-                page.children(&mut todo)?;
-                let children = todo.get_mut(from..).unwrap_or_default();
-                for child in &*children {
-                    self.claimed.claim(*child)?;
+                let children = page.children()?;
+                for child in &children {
+                    self.claimed.claim(child.id)?;
                 }
-                children.reverse();
+                let first_on_top = children.into_iter().rev();
+                todo.extend(first_on_top.map(|child| (child.id, Some(child.bound))));
+            }
+
+            if let Some(bound) = wrong_bound {
+                self.wrong_branch_key.get_or_insert(bound.mismatch());
             }
         }
         Ok(())
@@ -374,6 +391,13 @@ impl<S: ReadAt> Reader<S> {
             }
         }
     }
+}
+
+/// Returns whether a branch key separates its `child` from the keys that were visited before, which end at `previous_key`.
+/// bbolt checks the same when it opens a database. The branch key need not equal the child's first key.
+fn is_lower_bound(branch_key: &[u8], previous_key: &[u8], child: &Page<'_>) -> bool {
+    let follows_previous_key = previous_key.is_empty() || branch_key > previous_key;
+    follows_previous_key && child.first_key().is_none_or(|first| branch_key <= first)
 }
 
 enum LastElement {

@@ -1,5 +1,8 @@
 //! Parses one branch or leaf page.
 
+use std::ops::Range;
+use std::rc::Rc;
+
 use super::{BRANCH, BoltDamage, ELEMENT, HEADER, LEAF, u16_at, u32_at, u64_at};
 
 /// A branch or leaf page. For an inline leaf, `id` is the page that contains it.
@@ -74,6 +77,19 @@ impl<'a> Page<'a> {
         Ok(u32_at(bytes, 0).unwrap_or(0) as usize)
     }
 
+    /// Returns the first key of a branch or a leaf, unless that key is missing or outside of the page.
+    pub(super) fn first_key(&self) -> Option<&'a [u8]> {
+        if self.count == 0 {
+            return None;
+        }
+
+        // A leaf element starts with its flags.
+        let position_field = if self.flags == LEAF { 4 } else { 0 };
+        let position = self.number(0, position_field).ok()?;
+        let key_length = self.number(0, position_field + 4).ok()?;
+        self.slice(0, position, key_length).ok()
+    }
+
     fn out_of_order(&self, number: u16) -> BoltDamage {
         BoltDamage::KeyOrder {
             page: self.id,
@@ -82,12 +98,15 @@ impl<'a> Page<'a> {
     }
 
     /// Visits the elements and returns the last key. `before` is the key that precedes this page, or empty.
+    ///
+    /// A wrong order is reported after all elements were visited, because etcd reads the rows of an inline bucket in any order.
     pub(super) fn elements<E: From<BoltDamage>>(
         &self,
         before: &[u8],
         visit: &mut impl FnMut(Element<'a>) -> Result<(), E>,
     ) -> Result<Option<&'a [u8]>, E> {
         let mut last: Option<&[u8]> = None;
+        let mut out_of_order = None;
         for number in 0..self.count {
             let flags = u32_at(self.slice(number, 0, 4)?, 0).unwrap_or(0);
             let position = self.number(number, 4)?;
@@ -98,7 +117,7 @@ impl<'a> Page<'a> {
             let value = self.slice(number, distance, value_length)?;
             // bbolt has no empty keys, so the first key is also greater than an empty `before`.
             if key <= last.unwrap_or(before) {
-                return Err(self.out_of_order(number).into());
+                out_of_order.get_or_insert(number);
             }
             last = Some(key);
             visit(Element {
@@ -110,16 +129,22 @@ impl<'a> Page<'a> {
                 value_at: self.at + (Self::element_at(number) + distance) as u64,
             })?;
         }
-        Ok(last)
+
+        match out_of_order {
+            Some(number) => Err(self.out_of_order(number).into()),
+            None => Ok(last),
+        }
     }
 
-    /// Appends the IDs of the child pages.
-    pub(super) fn children(&self, into: &mut Vec<u64>) -> Result<(), BoltDamage> {
+    /// Returns the children of a branch, in key order.
+    pub(super) fn children(&self) -> Result<Vec<Child>, BoltDamage> {
         if self.count == 0 {
             return Err(BoltDamage::EmptyBranch { page: self.id });
         }
+
+        let branch: Rc<[u8]> = self.bytes.into();
+        let mut children = Vec::with_capacity(usize::from(self.count));
         let mut last: Option<&[u8]> = None;
-        into.reserve(usize::from(self.count));
         for number in 0..self.count {
             let position = self.number(number, 0)?;
             let key_length = self.number(number, 4)?;
@@ -128,8 +153,46 @@ impl<'a> Page<'a> {
                 return Err(self.out_of_order(number));
             }
             last = Some(key);
-            into.push(u64_at(self.slice(number, 8, 8)?, 0).unwrap_or(0));
+
+            let key_start = Self::element_at(number) + position;
+            children.push(Child {
+                id: u64_at(self.slice(number, 8, 8)?, 0).unwrap_or(0),
+                bound: BranchKey {
+                    page: self.id,
+                    element: number,
+                    branch: Rc::clone(&branch),
+                    range: key_start..key_start + key_length,
+                },
+            });
         }
-        Ok(())
+        Ok(children)
+    }
+}
+
+/// An element of a branch.
+pub(super) struct Child {
+    pub(super) id: u64,
+    pub(super) bound: BranchKey,
+}
+
+/// The lower bound for the keys of a child. All keys of the previous children are lower.
+pub(super) struct BranchKey {
+    page: u64,
+    element: u16,
+    /// The keys share one copy of their page, because the keys of a corrupt page can overlap and exceed its size.
+    branch: Rc<[u8]>,
+    range: Range<usize>,
+}
+
+impl BranchKey {
+    pub(super) fn bytes(&self) -> &[u8] {
+        self.branch.get(self.range.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn mismatch(&self) -> BoltDamage {
+        BoltDamage::BranchKey {
+            page: self.page,
+            element: self.element,
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! A WAL is *torn* if the machine stopped while the last record was being written. etcd truncates that record and
 //! starts. Any other defect is corruption, with which etcd does not start. By etcd's rules, a record in the last
 //! segment is torn if the file ends inside it, or if it is invalid and one of its sectors is all zeros because it never
-//! reached the disk.
+//! reached the disk. etcd 3.4 also limits the length of that record: see [`Overview::check_torn_record`].
 //!
 //! Like etcd, this module makes two passes. [`overview`] reads everything to find the `.snap` file to start from, and
 //! [`tail`] reads the entries after it.
@@ -13,6 +13,7 @@ use std::fmt;
 use std::io::{self, Read};
 
 use druid_upgrade::etcd::member::MemberId;
+use druid_upgrade::etcd::version::Minor;
 
 use super::identity::ClusterId;
 use super::snap_file::{Position, two_numbers};
@@ -83,9 +84,35 @@ pub struct Overview {
     /// The positions of the recorded `.snap` files, in WAL order. The first precedes all entries.
     pub snapshots: Vec<Position>,
     pub end: End,
+    /// The length in the frame of a torn record, or 0.
+    pub torn_bytes: u64,
 }
 
+/// etcd 3.4 does not start if a frame claims at least this length. Later versions treat such a frame as torn.
+const V3_4_RECORD_LIMIT: u64 = 10 << 20;
+
 impl Overview {
+    /// Fails if this etcd version does not truncate the torn record at the end. Without a version, the record counts as torn.
+    pub fn check_torn_record(&self, version: Option<Minor>) -> Result<(), WalDamage> {
+        let has_limit = version == Some(Minor::new(3, 4));
+        match self.end {
+            End::Torn { segment, offset } if has_limit && self.torn_bytes >= V3_4_RECORD_LIMIT => {
+                Err(WalDamage::Record {
+                    segment,
+                    offset,
+                    what: BadRecord::TooLong,
+                })
+            }
+            End::Torn { .. } | End::Clean => Ok(()),
+        }
+    }
+
+    /// Returns whether the member has never saved its raft state. It has then neither voted nor acknowledged an entry.
+    pub fn is_unused(&self) -> bool {
+        self.state == HardState::default()
+            && self.snapshots.iter().all(|position| position.index == 0)
+    }
+
     /// Returns whether etcd would start from a `.snap` file at `position`, which must be recorded and committed.
     pub fn may_start_from(&self, position: Position) -> bool {
         position.index <= self.state.commit && self.snapshots.contains(&position)
@@ -207,6 +234,7 @@ pub(super) struct CompleteSegments {
     pub(super) member: MemberId,
     pub(super) cluster: ClusterId,
     end: End,
+    torn_bytes: u64,
     /// The segment and offset for the next record.
     pub(super) next: (SegmentName, u64),
     /// The running checksum of all records.
@@ -235,6 +263,7 @@ where
         state,
         snapshots,
         end: read.end,
+        torn_bytes: read.torn_bytes,
     })
 }
 
@@ -332,6 +361,7 @@ fn read<R: Read>(
     let mut metadata: Option<Vec<u8>> = None;
     let mut crc = 0;
     let mut end = End::Clean;
+    let mut torn_bytes = 0;
     let mut next = None;
     for (place, &name) in names.iter().enumerate() {
         let last = place + 1 == names.len();
@@ -356,6 +386,7 @@ fn read<R: Read>(
                         segment: name,
                         offset,
                     };
+                    torn_bytes = segment.claimed_bytes();
                     break;
                 }
                 Next::Bad(what) => return Err(bad(what).into()),
@@ -380,6 +411,7 @@ fn read<R: Read>(
         member,
         cluster,
         end,
+        torn_bytes,
         next: next.ok_or(WalDamage::NoSegment)?,
         crc,
     })

@@ -1,5 +1,7 @@
 //! The value of a row of bucket `key`.
 
+use std::ops::Range;
+
 use super::wire::{Fields, WireError, put_bytes, put_number};
 
 /// `mvccpb.KeyValue`. A tombstone has only the key. An empty record is valid: a restore writes one to raise the
@@ -34,6 +36,11 @@ impl<'a> KeyValue<'a> {
             }
         }
         Ok(found)
+    }
+
+    /// Returns the position of the value in a record that starts with `head`, or `None` if `head` does not show it.
+    pub(crate) fn locate_value(head: &[u8]) -> Option<Range<u64>> {
+        Fields::locate_bytes(head, 5)
     }
 
     /// Appends the record in etcd's encoding.

@@ -1,5 +1,7 @@
 //! The subset of the protobuf wire format that etcd and Kubernetes store: varints and byte strings.
 
+use std::ops::Range;
+
 use thiserror::Error;
 
 /// Why a record cannot be decoded.
@@ -103,6 +105,20 @@ impl<'a> Fields<'a> {
             }
         };
         Ok(Some(Field { number, content }))
+    }
+
+    /// Returns the position of the first byte string with this field number. `head` need only reach the start of that content.
+    pub(super) fn locate_bytes(head: &'a [u8], number: u64) -> Option<Range<u64>> {
+        let mut fields = Self::of(head);
+        loop {
+            let mut after_tag = Self::of(fields.rest);
+            if after_tag.varint(0).ok()? == number << 3 | u64::from(BYTES) {
+                let length = after_tag.varint(number).ok()?;
+                let start = (head.len() - after_tag.rest.len()) as u64;
+                return Some(start..start.checked_add(length)?);
+            }
+            fields.next_field().ok()?;
+        }
     }
 
     fn take(&mut self, length: u64, field: u64) -> Result<&'a [u8], WireError> {

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use proptest::prelude::*;
 
 use super::*;
+use crate::bolt::Row;
 use crate::bolt::{PageSize, Sink as _, Writer, walk};
 
 /// Snapshots from real etcd members: 150 puts, 10 deletions, and a compaction at revision 40 that removed nothing.
@@ -70,10 +71,11 @@ fn structural_corruption_is_detected_despite_valid_digest() {
     let mut file = OF_35.to_vec();
     file[16] ^= 1;
     file[4096 + 16] ^= 1;
-    let expected = SnapshotDamage::Bolt(BoltDamage::NoMeta);
-    assert_eq!(verify(&resealed(file)), Err(expected));
-    let text = String::from("its database is corrupt: neither meta page is valid");
-    assert_eq!(SnapshotDamage::Bolt(BoltDamage::NoMeta).to_string(), text);
+    let damage = verify(&resealed(file)).unwrap_err();
+    assert_eq!(
+        damage.to_string(),
+        "its database is corrupt: neither meta page is valid"
+    );
 }
 
 #[test]
@@ -93,7 +95,7 @@ fn invalid_revision_key_is_reported() {
     let damage = verify(&resealed(file)).unwrap_err();
     assert_eq!(
         damage.to_string(),
-        "its bucket `key` has a row whose key is not a revision: 00000000000000a12d000000000000000074"
+        "its database is corrupt: row 160 of bucket `key` has a key that is not a revision"
     );
 }
 
@@ -139,7 +141,12 @@ fn empty_cluster_is_at_the_first_revision() {
     let summary = verify(&written(&[b"key", b"meta"])).unwrap();
     assert_eq!((summary.revision, summary.total_keys), (1, 0));
     let other = verify(&written(&[b"keys"]));
-    assert_eq!(other, Err(SnapshotDamage::NotEtcd));
+    assert!(
+        other
+            .unwrap_err()
+            .to_string()
+            .contains("not an etcd database")
+    );
 }
 
 #[test]

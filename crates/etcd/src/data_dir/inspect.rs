@@ -5,19 +5,16 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use druid_backup_core::history::of_database;
-use druid_common::files::read_at::FileAt;
 use druid_etcd_format::Revision;
-use druid_etcd_format::bolt::{Reader, WalkError};
 use druid_etcd_format::data_dir::ClusterId;
 use druid_etcd_format::data_dir::check::newest_revision;
-use druid_etcd_format::data_dir::database::{Database, RowDamage, Rows};
+use druid_etcd_format::data_dir::database::Database;
 use druid_etcd_format::data_dir::members::stored;
 use druid_etcd_format::data_dir::single_member::{RaftState, raft_state};
 use druid_etcd_format::data_dir::snap_file::{self, Position, position_of_name};
 use druid_etcd_format::data_dir::wal_read::{
     End, Overview, Pending, SegmentName, Segments, Tail, WalError, begun, overview, owner, tail,
 };
-use druid_etcd_format::mvcc::bucket;
 use druid_sidecar_core::continuity::LocalHistory;
 use druid_sidecar_core::continuity::pending::{self, Prediction};
 use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe};
@@ -25,6 +22,7 @@ use druid_upgrade::etcd::member::MemberId;
 use nix::fcntl::FlockArg;
 use thiserror::Error;
 
+use super::database::{Depth, is_torn_at_creation, open_database, read_members};
 use super::{DataDir, DataDirError, database_of, is_absent, snap_dir, wal_dir};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +31,13 @@ pub struct Inspection {
     pub data: LocalData,
     /// Set if the WAL was read and is intact.
     pub log: Option<WalSummary>,
+}
+
+impl Inspection {
+    const INCOMPLETE: Self = Self {
+        data: LocalData::Incomplete,
+        log: None,
+    };
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,23 +118,19 @@ impl DataDir {
     fn inspect_files(&self, probes: &[Probe]) -> Result<Inspection, ReadFailure> {
         let snaps = names(&snap_dir(&self.path))?;
         let segments = names(&wal_dir(&self.path))?;
-        let database = read_database(&database_of(&self.path), Depth::LastRow)?;
         let Some(segments) = segments.filter(|names| has_segment(names)) else {
-            return match database {
-                Some(database) if !database.is_fresh() => Err(ReadFailure::Broken(format!(
-                    "the database is at revision {}, but there is no WAL",
-                    database.revision
-                ))),
-                // The first start was interrupted.
-                Some(_) | None => Ok(Inspection {
-                    data: LocalData::Incomplete,
-                    log: None,
-                }),
-            };
+            return self.inspect_without_wal();
         };
         let snaps = snaps.unwrap_or_default();
+
         // Without a database, etcd creates one by replaying the WAL.
-        let database = database.unwrap_or_else(Database::none);
+        let database = self
+            .read_database(Depth::LastRow)?
+            .unwrap_or_else(Database::none);
+        if self.is_interrupted_first_start(&segments, &database)? {
+            return Ok(Inspection::INCOMPLETE);
+        }
+
         let found = if probes.is_empty() {
             OnDemand::NotYet
         } else {
@@ -137,7 +138,7 @@ impl DataDir {
         };
         let deep = match (probes.contains(&Probe::Deep), &found) {
             (true, OnDemand::Found(_)) => {
-                let whole = read_database(&database_of(&self.path), Depth::Whole);
+                let whole = self.read_database(Depth::Whole);
                 on_demand(whole.map(drop))?
             }
             (true, OnDemand::Broken(why)) => OnDemand::Broken(why.clone()),
@@ -157,6 +158,39 @@ impl DataDir {
         Ok(Inspection { data, log })
     }
 
+    /// etcd creates the database before the WAL, so only an interrupted first start leaves a database without a WAL.
+    fn inspect_without_wal(&self) -> Result<Inspection, ReadFailure> {
+        match self.read_database(Depth::LastRow) {
+            Ok(Some(database)) if !database.is_fresh() => Err(ReadFailure::Broken(format!(
+                "the database is at revision {}, but there is no WAL",
+                database.revision
+            ))),
+            Ok(Some(_) | None) => Ok(Inspection::INCOMPLETE),
+            Err(ReadFailure::Broken(_)) if is_torn_at_creation(&self.database())? => {
+                Ok(Inspection::INCOMPLETE)
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Returns whether etcd has created its WAL, but has saved no raft state. It would then restart without any members, and never
+    /// elect a leader. Such a member has promised nothing to its peers, so it can start again without data.
+    fn is_interrupted_first_start(
+        &self,
+        segments: &[String],
+        database: &Database,
+    ) -> Result<bool, DataDirError> {
+        let segment_count = segments.iter().filter(|name| is_segment(name)).count();
+        if !database.is_fresh() || database.applied > 0 || segment_count != 1 {
+            return Ok(false);
+        }
+
+        let wal = unless_corrupt(|| {
+            overview(&self.segments(segments)?).map_err(|error| self.stop(error))
+        })?;
+        Ok(wal.is_some_and(|wal| wal.is_unused()))
+    }
+
     /// Reads the entire WAL, and checks that it matches the database.
     fn log(
         &self,
@@ -166,6 +200,10 @@ impl DataDir {
     ) -> Result<(Revision, WalSummary), ReadFailure> {
         let segments = self.segments(segments)?;
         let overview = overview(&segments).map_err(|error| self.stop(error))?;
+        overview
+            .check_torn_record(self.version_to_start(database))
+            .map_err(|damage| self.stop(damage.into()))?;
+
         let start = self.start(snaps, &overview)?;
         let tail: Tail = tail(&segments, start).map_err(|error| self.stop(error))?;
         let received = snaps.contains(&format!("{:016x}.snap.db", start.index));
@@ -182,18 +220,17 @@ impl DataDir {
 
     /// Returns whether the member was ever part of a cluster. Safe while etcd runs.
     pub fn membership_history(&self) -> Result<MembershipHistory, DataDirError> {
-        // Read the database before the WAL, the order in which etcd creates them.
-        let fresh = match read_database(&database_of(&self.path), Depth::LastRow) {
-            Ok(database) => database.is_none_or(|it| it.is_fresh()),
-            Err(ReadFailure::Broken(_)) => false,
-            Err(ReadFailure::Failed(error)) => return Err(error),
-        };
+        let inspection = unless_corrupt(|| self.inspect_files(&[]))?;
+        match inspection.map(|inspection| inspection.data) {
+            Some(LocalData::Incomplete) => return Ok(MembershipHistory::Nothing),
+            Some(LocalData::Readable { database, .. }) if database == Revision::FIRST => {}
+            Some(_) | None => return Ok(MembershipHistory::Ran),
+        }
+
         let segments = names(&wal_dir(&self.path))?.unwrap_or_default();
         let segments: Vec<_> = segments.iter().filter(|name| is_segment(name)).collect();
-        let first = match (fresh, segments.as_slice()) {
-            (true, []) => return Ok(MembershipHistory::Nothing),
-            (true, [first]) => first,
-            (_, _) => return Ok(MembershipHistory::Ran),
+        let [first] = segments.as_slice() else {
+            return Ok(MembershipHistory::Ran);
         };
         let bytes = self.beginning(first)?;
         Ok(begun(&bytes).map_or(MembershipHistory::Ran, MembershipHistory::Begun))
@@ -236,7 +273,8 @@ impl DataDir {
     /// Predicts the effect of the requests that are only in the WAL.
     fn predict_wal(&self) -> Result<Prediction, ReadFailure> {
         let read = |path: &Path| {
-            read_database(path, Depth::LastRow).map(|it| it.unwrap_or_else(Database::none))
+            self.read_database_at(path, Depth::LastRow)
+                .map(|it| it.unwrap_or_else(Database::none))
         };
         let mut path = self.database();
         // etcd replaces the database with a later snapshot from the leader.
@@ -276,7 +314,7 @@ impl DataDir {
     }
 
     fn database_revision(&self) -> Result<Revision, ReadFailure> {
-        let database = read_database(&database_of(&self.path), Depth::LastRow)?;
+        let database = self.read_database(Depth::LastRow)?;
         Ok(database.map_or(Revision::FIRST, |it| it.revision))
     }
 
@@ -429,88 +467,4 @@ fn has_segment(names: &[String]) -> bool {
 
 fn is_segment(name: &str) -> bool {
     Path::new(name).extension().is_some_and(|it| it == "wal")
-}
-
-/// How much of a database is read.
-#[derive(Clone, Copy)]
-pub(super) enum Depth {
-    /// Only the pages required to determine the revision.
-    LastRow,
-    /// Every page.
-    Whole,
-}
-
-/// Returns the members in a database, or an empty list if there is no database.
-pub(super) fn read_members<T>(
-    path: &Path,
-    read: impl Fn(&[u8], &[u8]) -> Option<T>,
-) -> Result<Vec<T>, ReadFailure> {
-    let Some(file) = open_database(path)? else {
-        return Ok(Vec::new());
-    };
-    members(file, read).map_err(|error| unreadable(path, error))
-}
-
-fn members<T>(
-    file: FileAt,
-    read: impl Fn(&[u8], &[u8]) -> Option<T>,
-) -> Result<Vec<T>, WalkError<io::Error, RowDamage>> {
-    let mut all = Vec::new();
-    let mut reader = Reader::open(file)?;
-    if reader.names().iter().any(|name| name == bucket::MEMBERS) {
-        reader.rows(bucket::MEMBERS, |row| {
-            let member = read(row.key, row.value);
-            all.push(member.ok_or(RowDamage::Malformed("members"))?);
-            Ok(())
-        })?;
-    }
-    Ok(all)
-}
-
-/// Opens the database. Returns `None` if the file is missing or empty, which etcd treats alike.
-pub(super) fn open_database(path: &Path) -> Result<Option<FileAt>, ReadFailure> {
-    let file = match FileAt::open(path) {
-        Ok(file) => file,
-        Err(error) if is_absent(&error) => return Ok(None),
-        Err(error) => return Err(DataDirError::io(path)(error).into()),
-    };
-    Ok((druid_etcd_format::bolt::ReadAt::size(&file) > 0).then_some(file))
-}
-
-pub(super) fn unreadable(path: &Path, error: WalkError<io::Error, RowDamage>) -> ReadFailure {
-    match error {
-        WalkError::Read(error) => DataDirError::io(path)(error).into(),
-        WalkError::Damage(damage) => ReadFailure::Broken(format!("database: {damage}")),
-        WalkError::Visit(damage) => ReadFailure::Broken(format!("database: {damage}")),
-    }
-}
-
-/// Reads the database. Returns `None` if the file is missing or empty.
-pub(super) fn read_database(path: &Path, depth: Depth) -> Result<Option<Database>, ReadFailure> {
-    let Some(file) = open_database(path)? else {
-        return Ok(None);
-    };
-    let rows = rows(file, depth).map_err(|error| unreadable(path, error))?;
-    Ok(Some(rows.done()))
-}
-
-fn rows(file: FileAt, depth: Depth) -> Result<Rows, WalkError<io::Error, RowDamage>> {
-    let mut rows = Rows::default();
-    let mut reader = Reader::open(file)?;
-    let last = match depth {
-        Depth::LastRow => reader.last_key(bucket::KEY)?,
-        Depth::Whole => None,
-    };
-    let buckets = match &last {
-        Some(last) => {
-            let row = rows.row(bucket::KEY, last, &[]);
-            row.map_err(WalkError::Visit)?;
-            vec![bucket::META.to_vec(), bucket::CLUSTER.to_vec()]
-        }
-        None => reader.names(),
-    };
-    for name in buckets {
-        reader.rows(&name, |row| rows.row(row.bucket, row.key, row.value))?;
-    }
-    Ok(rows)
 }

@@ -12,7 +12,8 @@ use druid_etcd_format::data_dir::wal_read::overview;
 use druid_etcd_format::mvcc::{bucket, meta};
 use druid_upgrade::etcd::member_files::MemberFiles;
 
-use super::inspect::{ReadFailure, names, open_database, read_members, unreadable};
+use super::database::{open_database, read_members, unreadable};
+use super::inspect::{ReadFailure, names};
 use super::{DataDir, DataDirError, snap_dir, wal_dir};
 
 /// etcd changes the files concurrently, so a failed read is retried.

@@ -13,7 +13,8 @@ use jiff::Timestamp;
 use nix::fcntl::FlockArg;
 use thiserror::Error;
 
-use super::inspect::{Depth, ReadFailure, names, read_database, read_members};
+use super::database::{Depth, read_members};
+use super::inspect::{ReadFailure, names};
 use super::{DataDir, DataDirError, database_of, step, wal_dir};
 
 #[derive(Debug, Error)]
@@ -74,7 +75,7 @@ impl DataDir {
     fn salvage(&self) -> Result<Rebuilt, RebuildError> {
         let _held = self.hold(FlockArg::LockSharedNonblock)?;
         let path = database_of(&self.path);
-        let database = read_database(&path, Depth::Whole)?;
+        let database = self.read_database(Depth::Whole)?;
         let database = database.ok_or(NotRebuilt::NothingApplied)?;
         let members = read_members(&path, member)?;
         Ok(self

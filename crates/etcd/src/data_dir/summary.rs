@@ -3,7 +3,8 @@
 use druid_etcd_format::data_dir::members::member;
 use druid_etcd_format::data_dir::summary::DataSummary;
 
-use super::inspect::{Depth, read_database, read_members, unless_corrupt};
+use super::database::{Depth, read_members};
+use super::inspect::unless_corrupt;
 use super::{DataDir, DataDirError};
 
 impl DataDir {
@@ -16,7 +17,7 @@ impl DataDir {
             self.database()
         };
         let summary = unless_corrupt(|| {
-            let database = read_database(&path, Depth::LastRow)?;
+            let database = self.read_database_at(&path, Depth::LastRow)?;
             let members = read_members(&path, member)?;
             Ok(DataSummary {
                 version: database.and_then(|it| it.cluster_version.max(it.storage_version)),

@@ -538,6 +538,70 @@ fn inspection_classifies_the_directory() {
     assert_eq!(log, OnDemand::Broken(why.to_owned()));
 }
 
+/// Returns the offset after the first `count` records of a WAL segment.
+fn after_records(segment: &[u8], count: usize) -> usize {
+    (0..count).fold(0, |offset, _| {
+        let length = u32::from_le_bytes(*segment[offset..].first_chunk().unwrap()) as usize;
+        offset + 8 + length.next_multiple_of(8)
+    })
+}
+
+#[test]
+fn interrupted_first_start_is_incomplete() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = dir_in(&temp);
+    fs::create_dir_all(snap_dir(&dir.path)).unwrap();
+    fs::create_dir_all(wal_dir(&dir.path)).unwrap();
+    let data = || dir.inspect(&[]).unwrap().data;
+
+    fs::write(database_of(&dir.path), [0; 4 * 4096]).unwrap();
+    assert_eq!(data(), LocalData::Incomplete);
+    fs::write(database_of(&dir.path), vec![0; 1 << 20]).unwrap();
+    assert!(matches!(data(), LocalData::Broken(_)));
+    fs::remove_file(database_of(&dir.path)).unwrap();
+
+    // etcd creates a WAL with a checksum, its metadata and an empty raft snapshot.
+    let complete = restore_wal(&identity());
+    let wal = wal_dir(&dir.path).join("0000000000000000-0000000000000000.wal");
+    fs::write(&wal, &complete[..after_records(&complete, 3)]).unwrap();
+    assert_eq!(data(), LocalData::Incomplete);
+    assert_eq!(
+        dir.membership_history().unwrap(),
+        inspect::MembershipHistory::Nothing
+    );
+
+    fs::write(&wal, &complete).unwrap();
+    assert!(matches!(data(), LocalData::Readable { .. }));
+}
+
+#[test]
+fn oversized_wal_length_is_corruption_only_for_3_4() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = dir_in(&temp);
+    fs::create_dir_all(wal_dir(&dir.path)).unwrap();
+    let wal = wal_dir(&dir.path).join("0000000000000000-0000000000000000.wal");
+
+    for (length, minor, is_corrupt) in [
+        (10_u64 << 20, 4, true),
+        (9 << 20, 4, false),
+        (10 << 20, 5, false),
+    ] {
+        fs::write(
+            &wal,
+            [restore_wal(&identity()), length.to_le_bytes().to_vec()].concat(),
+        )
+        .unwrap();
+        let dir = dir.clone().for_etcd_version(Some(Minor::new(3, minor)));
+
+        let data = dir.inspect(&[Probe::Deep]).unwrap().data;
+        assert_eq!(
+            data.corruption().is_some(),
+            is_corrupt,
+            "{length} {minor}: {data:?}"
+        );
+    }
+}
+
 #[test]
 fn io_error_is_not_reported_as_corruption() {
     let temp = tempfile::tempdir().unwrap();

@@ -101,7 +101,7 @@ pub enum VolumeOwner {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LocalData {
     Absent,
-    /// There is no WAL, and the database has no writes: nothing was ever committed.
+    /// The first start was interrupted before the WAL had any raft state, so nothing was ever committed.
     Incomplete,
     /// Another process holds the database lock.
     Locked,

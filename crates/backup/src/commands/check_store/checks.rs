@@ -32,7 +32,7 @@ use tokio::sync::OnceCell;
 use super::backups::{self, StoreContents};
 use super::disguise::Disguise;
 use super::outcome::{Failure, Outcome, Warning, warning};
-use crate::restore::copy_object::is_whole;
+use crate::restore::copy_object::has_valid_checksum;
 
 /// Four parts at the default part size.
 const BYTES: usize = 16 << 20;
@@ -246,7 +246,7 @@ impl Scratch {
 
     async fn read(&mut self, snapshot: Snapshot, object: Object) -> Outcome {
         let started = Instant::now();
-        if !is_whole(snapshot.location, object).await?? {
+        if !has_valid_checksum(snapshot.location, object).await?? {
             return Err("the downloaded content differs from the upload".into());
         }
 

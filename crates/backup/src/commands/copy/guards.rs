@@ -1,16 +1,19 @@
 //! The checks that a copy must pass before it changes the destination. They only read from the stores.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use druid_backup_core::copying::{CopyPlan, DestinationInUse, Stores};
 use druid_backup_core::listing::{Listing, Refusal};
 use druid_backup_core::names::Key;
+use druid_backup_core::retention::Integrity;
 use druid_backup_core::timeline::TimelineId;
 use druid_store::location::Location;
 use thiserror::Error;
 
 use super::CopyError;
-use crate::restore::copy_object::is_whole;
+use crate::restore::copy_object::has_valid_checksum;
+use crate::restore::integrity;
 
 /// Why the latest revision of the source cannot be restored.
 #[derive(Debug, Error)]
@@ -31,7 +34,7 @@ pub(super) async fn endangered_snapshots(
 
     // An incomplete copy fails its checksum. An intact object with another size is a different backup.
     for object in &plan.size_mismatches {
-        if is_whole(to.clone(), object.clone()).await?? {
+        if has_valid_checksum(to.clone(), object.clone()).await?? {
             endangered.push(object.key.clone());
         }
     }
@@ -78,7 +81,11 @@ pub(super) fn replacing_timelines(plan: &CopyPlan, stores: &Stores<'_>) -> BTree
 ///
 /// Conflicting snapshots are deleted before the copy, or an interruption would mix two histories. The verification in
 /// transit would therefore find a corrupt source only after the destination has lost its backups.
-pub(super) async fn require_restorable(from: &Location, source: &Listing) -> Result<(), CopyError> {
+pub(super) async fn require_restorable(
+    from: &Location,
+    source: &Listing,
+    temporary: &Path,
+) -> Result<(), CopyError> {
     let chain = source.newest().map_err(SourceDefect::NoChain)?;
 
     let mut snapshots: Vec<_> = chain.deltas.into_iter().map(|delta| delta.object).collect();
@@ -88,7 +95,9 @@ pub(super) async fn require_restorable(from: &Location, source: &Listing) -> Res
         if from.store.keys().is_none() && snapshot.key.name.is_encrypted() {
             return Err(CopyError::UnverifiableSource);
         }
-        if !is_whole(from.clone(), snapshot.clone()).await?? {
+        let (integrity, _) =
+            integrity::check(from.clone(), snapshot.clone(), temporary.to_owned()).await??;
+        if integrity != Integrity::Intact {
             return Err(SourceDefect::Corrupt(Box::new(snapshot.key)).into());
         }
     }

@@ -7,6 +7,7 @@
 //! starts to use the destination during the copy.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use druid_backup_core::copied::{Manifest, ManifestNumber};
@@ -28,6 +29,15 @@ use crate::meter::{Channel, Meter};
 use crate::restore::copy_object::{CopyObjectError, copy_object};
 use crate::restore::read::ReadError;
 
+/// What a copy does if the destination has backups of its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExistingBackups {
+    /// The copy is refused.
+    Keep,
+    /// The user has accepted their loss. The source is verified first, in the directory `temporary`.
+    Replace { temporary: PathBuf },
+}
+
 /// Copies the objects that the destination lacks, with up to `parallelism` streams in parallel.
 ///
 /// Garbage collection at the source can delete a snapshot between the listing and its copy. If an object has failed and
@@ -38,7 +48,7 @@ pub async fn between(
     to: Location,
     limits: Limits,
     parallelism: usize,
-    accept_loss: bool,
+    existing: ExistingBackups,
     progress: Channel,
 ) -> Result<CopySummary, CopyError> {
     let transfer = Transfer {
@@ -46,7 +56,7 @@ pub async fn between(
         to,
         limits,
         parallelism,
-        accept_loss,
+        existing,
         progress,
     };
 
@@ -73,7 +83,7 @@ struct Transfer {
     to: Location,
     limits: Limits,
     parallelism: usize,
-    accept_loss: bool,
+    existing: ExistingBackups,
     progress: Channel,
 }
 
@@ -136,7 +146,7 @@ impl Transfer {
     /// Fails unless the plan may be executed. Returns the destination's snapshots whose loss the user has accepted.
     async fn authorize(&self, plan: &CopyPlan, stores: &Stores<'_>) -> Result<Vec<Key>, CopyError> {
         let endangered = guards::endangered_snapshots(plan, &self.to).await?;
-        if !self.accept_loss {
+        if self.existing == ExistingBackups::Keep {
             guards::require_unused(plan, &endangered)?;
         }
 
@@ -145,8 +155,12 @@ impl Transfer {
             return Err(stale.clone().into());
         }
 
-        for timeline in guards::replacing_timelines(plan, stores) {
-            guards::require_restorable(&self.from, &stores.source.on(timeline)).await?;
+        // Otherwise the plan has no conflicts, and deletes nothing.
+        if let ExistingBackups::Replace { temporary } = &self.existing {
+            for timeline in guards::replacing_timelines(plan, stores) {
+                guards::require_restorable(&self.from, &stores.source.on(timeline), temporary)
+                    .await?;
+            }
         }
         Ok(endangered)
     }
@@ -287,7 +301,7 @@ impl Transfer {
 
         let has_current =
             destination.timelines().has_snapshots(current) || !summary.copied.is_empty();
-        if has_current || self.accept_loss {
+        if has_current || self.existing != ExistingBackups::Keep {
             return self.copy_streams(plan.other_streams, &meter, summary).await;
         }
 

@@ -143,7 +143,12 @@ impl Report {
             wal_moved_aside,
             lost: replayed.lost.as_ref().map(ToString::to_string),
             alarms: report.alarms.iter().map(|it| format!("{it:?}")).collect(),
-            warnings: [warnings(args, replayed), restored.announced.clone()].concat(),
+            warnings: [
+                Vec::from_iter(replayed.base_warning()),
+                warnings(args, replayed),
+                restored.announced.clone(),
+            ]
+            .concat(),
             unlogged_warnings: warnings(args, replayed),
         }
     }

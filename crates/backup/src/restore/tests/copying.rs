@@ -6,8 +6,10 @@ use std::sync::atomic::Ordering;
 
 use druid_backup_core::copying::Limits;
 
+use test_support::damage::Damage;
+
 use super::{Fixture, History, gz};
-use crate::commands::copy::{self, CopyError, CopySummary};
+use crate::commands::copy::{self, CopyError, CopySummary, ExistingBackups};
 use crate::meter::{Channel, Meter};
 use crate::restore::copy_object::{CopyObjectError, copy_object};
 use crate::restore::read::ReadError;
@@ -86,12 +88,18 @@ fn destination_failure_is_not_reported_as_corruption() {
 }
 
 fn copy_store(from: &Fixture, to: &Fixture, accept_loss: bool) -> Result<CopySummary, CopyError> {
+    let existing = if accept_loss {
+        let temporary = to.root.path().join("temporary");
+        ExistingBackups::Replace { temporary }
+    } else {
+        ExistingBackups::Keep
+    };
     from.runtime.block_on(copy::between(
         (from.location(), &from.listing()),
         to.location(),
         Limits::default(),
         1,
-        accept_loss,
+        existing,
         Channel::Hidden,
     ))
 }
@@ -137,4 +145,20 @@ fn conflicts_of_a_second_writer_are_deleted_only_for_an_intact_chain() {
     from.delta(&history, 11, 15, 300);
     copy_store(&from, &to, true).unwrap();
     assert!(!conflicting.exists());
+}
+
+#[test]
+fn conflicts_are_not_deleted_for_the_snapshot_of_a_corrupt_member() {
+    let (from, to) = (Fixture::new(), Fixture::new());
+    let history = History::puts(400);
+    to.full(&history, 10, 100).delta(&history, 11, 400, 250);
+    from.put(
+        "Full-00000000-00000300-300",
+        &history.damaged(300, Damage::Record),
+    );
+
+    let error = copy_store(&from, &to, true).unwrap_err();
+
+    assert!(matches!(error, CopyError::UnrestorableSource(_)), "{error}");
+    assert_eq!(to.restore().unwrap().revision(), 400);
 }

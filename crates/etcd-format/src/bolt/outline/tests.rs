@@ -5,7 +5,10 @@ use std::convert::Infallible;
 use proptest::prelude::*;
 
 use super::*;
+use crate::Revision;
 use crate::bolt::{PageSize, PastEnd, Sink as _, WalkError, Writer, walk};
+use crate::mvcc::RowKey;
+use crate::scan::scan;
 
 const PAGE: usize = 1024;
 
@@ -14,8 +17,8 @@ const PAGE: usize = 1024;
 struct SeenRow {
     bucket: Vec<u8>,
     key: Vec<u8>,
-    value_bytes: usize,
-    short_value: Option<Vec<u8>>,
+    /// The record, in which the value of a key is zeroed.
+    record: Vec<u8>,
 }
 
 type Walked = (Vec<SeenRow>, Result<(), WalkError<PastEnd, Infallible>>);
@@ -23,12 +26,16 @@ type Walked = (Vec<SeenRow>, Result<(), WalkError<PastEnd, Infallible>>);
 fn walked(source: impl ReadAt<Error = PastEnd>) -> Walked {
     let mut rows = Vec::new();
     let result = walk(source, |row| {
-        let is_short = row.value.len() as u64 <= MAX_VALUE_BYTES;
+        let mut record = row.value.to_vec();
+        if let Some(value) = KeyValue::locate_value(row.value)
+            && let Some(value) = record.get_mut(relative(&value, 0))
+        {
+            value.fill(0);
+        }
         rows.push(SeenRow {
             bucket: row.bucket.to_vec(),
             key: row.key.to_vec(),
-            value_bytes: row.value.len(),
-            short_value: is_short.then(|| row.value.to_vec()),
+            record,
         });
         Ok(())
     });
@@ -43,7 +50,9 @@ fn assert_equal_walks(file: &[u8], chunk_bytes: usize) -> usize {
         .flat_map(|chunk| writer.feed(chunk))
         .collect();
 
-    assert_eq!(walked(writer.finish(output.as_slice())), walked(file));
+    let outline = writer.finish(output.as_slice());
+    assert_eq!(walked(&outline), walked(file));
+    assert_eq!(scan(&outline), scan(file));
     output.len()
 }
 
@@ -54,8 +63,19 @@ fn database(value_lengths: &[usize]) -> Vec<u8> {
     writer.row(b"short", b"value").unwrap();
 
     writer.bucket(b"key").unwrap();
-    for (key, length) in (1_u32..).zip(value_lengths) {
-        writer.row(&key.to_be_bytes(), &vec![7; *length]).unwrap();
+    for (revision, length) in (2..).zip(value_lengths) {
+        let mut record = Vec::new();
+        let change = KeyValue {
+            key: b"key",
+            mod_revision: revision,
+            value: &vec![7; *length],
+            lease: 9,
+            ..KeyValue::default()
+        };
+        change.encode(&mut record);
+
+        let key = RowKey::new(Revision::new(revision).unwrap(), 0, false);
+        writer.row(key.bytes().as_ref(), &record).unwrap();
     }
 
     let metas = writer.finish().metas;
@@ -77,12 +97,12 @@ fn snapshots_of_etcd_keep_their_rows_with_any_chunk_size() {
 #[test]
 fn long_values_take_no_space() {
     let file = database(&[3000; 500]);
-    assert!(assert_equal_walks(&file, 5000) < file.len() / 20);
+    assert!(assert_equal_walks(&file, 5000) < file.len() / 15);
 }
 
 #[test]
 fn every_flipped_byte_has_the_same_effect_on_both_walks() {
-    let mut file = database(&[10, 900, 1300, 64, 65, 1300, 0]);
+    let mut file = database(&[10, 900, 1300, 53, 54, 1300, 0]);
     let mut detected = 0;
 
     for offset in 0..file.len() {

@@ -56,6 +56,8 @@ pub enum WalDamage {
 pub enum BadRecord {
     #[error("the record is truncated, in a segment that is not the last")]
     Cut,
+    #[error("the length of the last record exceeds the limit of etcd 3.4")]
+    TooLong,
     #[error("the record is malformed")]
     Malformed,
     #[error("the record does not match its checksum")]

@@ -31,6 +31,8 @@ pub(super) struct Segment<R> {
     offset: u64,
     /// A record with its padding.
     frame: Vec<u8>,
+    /// The length of the current record with its padding, according to its frame.
+    claimed_bytes: u64,
 }
 
 impl<R: Read> Segment<R> {
@@ -42,6 +44,7 @@ impl<R: Read> Segment<R> {
             crc,
             offset: 0,
             frame: Vec::new(),
+            claimed_bytes: 0,
         }
     }
 
@@ -53,8 +56,13 @@ impl<R: Read> Segment<R> {
         self.crc
     }
 
+    pub(super) fn claimed_bytes(&self) -> u64 {
+        self.claimed_bytes
+    }
+
     /// Reads the next record. Any other result ends the segment.
     pub(super) fn next(&mut self) -> io::Result<Next<'_>> {
+        self.claimed_bytes = 0;
         self.take(HEAD)?;
         let word = match <[u8; 8]>::try_from(self.frame.as_slice()) {
             Ok(word) => u64::from_le_bytes(word),
@@ -68,6 +76,7 @@ impl<R: Read> Segment<R> {
         let padding = if word >> 63 == 0 { 0 } else { word >> 56 & 7 };
         // Both are below 2^56.
         let whole = length + padding;
+        self.claimed_bytes = whole;
         if whole > self.length.saturating_sub(self.offset) {
             return Ok(self.cut());
         }

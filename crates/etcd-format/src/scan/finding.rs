@@ -1,0 +1,257 @@
+//! The findings of a scan: what is corrupt, what that means for a restore, and which etcd versions fail on it.
+//!
+//! No message contains a key, a value or the name of a user, because findings appear in Events and HTTP responses.
+
+use std::{fmt, mem};
+
+use druid_upgrade::etcd::version::{MINORS, Minor};
+use thiserror::Error;
+
+use crate::Revision;
+use crate::bolt::BoltDamage;
+use crate::mvcc::{RowKey, WireError, bucket};
+
+/// A scan keeps this many findings, and after that only those of a new kind.
+const MAX_SIMILAR_FINDINGS: usize = 8;
+
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{defect}")]
+pub struct Finding {
+    pub defect: Defect,
+    pub restore: RestoreImpact,
+    pub(super) fails: Versions,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum Defect {
+    #[error(transparent)]
+    Pages(BoltDamage),
+    #[error("bucket `key` does not exist, so this is not an etcd database")]
+    NotEtcd,
+    #[error("{row} {defect}")]
+    Row { row: RowName, defect: RowDefect },
+    /// No compaction has removed these revisions.
+    #[error("{}", describe_missing(*first, *last))]
+    MissingRevisions { first: Revision, last: Revision },
+}
+
+fn describe_missing(first: Revision, last: Revision) -> String {
+    if first == last {
+        format!("revision {first} is missing")
+    } else {
+        format!("revisions {first} to {last} are missing")
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum RowName {
+    #[error("the record of revision {}", .0.main())]
+    Change(RowKey),
+    #[error("row `{0}`")]
+    Named(&'static str),
+    /// The position starts at 1.
+    #[error("row {position} of bucket `{bucket}`")]
+    Numbered { bucket: String, position: u64 },
+}
+
+impl RowName {
+    pub(super) fn numbered(bucket: &[u8], position: u64) -> Self {
+        Self::Numbered {
+            bucket: bucket.escape_ascii().to_string(),
+            position,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum RowDefect {
+    #[error("cannot be decoded: {0}")]
+    Undecodable(WireError),
+    #[error("is malformed")]
+    Malformed,
+    #[error("has a key that is not a revision")]
+    NotARevision,
+    /// The record's copy of its revision or ID differs from the row's key.
+    #[error("does not match the key of its row")]
+    Misplaced,
+}
+
+/// What a finding means for a restore from the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreImpact {
+    /// A restore does not copy the corrupt part.
+    Unaffected,
+    /// A restore succeeds, but the corrupt part is missing or wrong in its result.
+    Incomplete,
+    Impossible,
+}
+
+/// A range of etcd's minor versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Versions {
+    None,
+    Before(Minor),
+    Since(Minor),
+    All,
+}
+
+pub(super) const V3_5: Minor = Minor::new(3, 5);
+pub(super) const V3_6: Minor = Minor::new(3, 6);
+pub(super) const V3_7: Minor = Minor::new(3, 7);
+
+impl Versions {
+    fn contains(self, version: Minor) -> bool {
+        match self {
+            Self::None => false,
+            Self::Before(end) => version < end,
+            Self::Since(start) => version >= start,
+            Self::All => true,
+        }
+    }
+}
+
+impl Finding {
+    pub(super) fn in_row(
+        row: RowName,
+        defect: RowDefect,
+        restore: RestoreImpact,
+        fails: Versions,
+    ) -> Self {
+        Self {
+            defect: Defect::Row { row, defect },
+            restore,
+            fails,
+        }
+    }
+
+    /// `bucket` is the bucket that was being read, if any.
+    ///
+    /// bbolt checks the pages of every tree when it opens a database. It does not check that an element lies inside its page, and
+    /// then reads other data, or reuses pages that are in use. Such corruption counts as a failure too, even if etcd starts.
+    pub(super) fn in_pages(bucket: Option<&[u8]>, damage: BoltDamage) -> Self {
+        let is_branch_key = matches!(damage, BoltDamage::BranchKey { .. });
+        let is_unchecked_order = matches!(damage, BoltDamage::InlineKeyOrder { .. });
+        let is_discarded = matches!(bucket, Some(bucket::MEMBERS | bucket::MEMBERS_REMOVED));
+
+        // A restore builds new trees, and has its own members.
+        let restore = if is_branch_key || is_discarded {
+            RestoreImpact::Unaffected
+        } else {
+            RestoreImpact::Impossible
+        };
+        let fails = if is_unchecked_order {
+            Versions::None
+        } else {
+            Versions::All
+        };
+        Self {
+            defect: Defect::Pages(damage),
+            restore,
+            fails,
+        }
+    }
+
+    /// etcd creates a missing bucket.
+    pub(super) fn not_etcd() -> Self {
+        Self {
+            defect: Defect::NotEtcd,
+            restore: RestoreImpact::Impossible,
+            fails: Versions::None,
+        }
+    }
+
+    pub(super) fn missing_revisions(first: Revision, last: Revision) -> Self {
+        Self {
+            defect: Defect::MissingRevisions { first, last },
+            restore: RestoreImpact::Incomplete,
+            fails: Versions::None,
+        }
+    }
+
+    /// Returns whether etcd fails on the database. Without a version, every supported version must fail.
+    pub fn prevents_start(&self, version: Option<Minor>) -> bool {
+        match version {
+            Some(version) => self.fails.contains(version),
+            None => MINORS.iter().all(|version| self.fails.contains(*version)),
+        }
+    }
+
+    fn has_same_consequences(&self, other: &Self) -> bool {
+        mem::discriminant(&self.defect) == mem::discriminant(&other.defect)
+            && self.restore == other.restore
+            && self.fails == other.fails
+    }
+}
+
+/// The findings of one scan. Their number is bounded, but the queries answer as if all were kept.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    kept: Vec<Finding>,
+    total: u64,
+}
+
+impl Findings {
+    pub(super) fn add(&mut self, finding: Finding) {
+        self.total += 1;
+
+        let is_new_kind = !self.iter().any(|kept| kept.has_same_consequences(&finding));
+        if is_new_kind || self.kept.len() < MAX_SIMILAR_FINDINGS {
+            self.kept.push(finding);
+        }
+    }
+
+    pub(super) fn extend(&mut self, finding: Option<Finding>) {
+        if let Some(finding) = finding {
+            self.add(finding);
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.kept.is_empty()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Finding> {
+        self.kept.iter()
+    }
+
+    /// Returns a finding because of which a restore cannot use the database.
+    pub fn preventing_restore(&self) -> Option<&Finding> {
+        self.iter()
+            .find(|finding| finding.restore == RestoreImpact::Impossible)
+    }
+
+    /// Returns a finding on which etcd fails. See [`Finding::prevents_start`].
+    pub fn preventing_start(&self, version: Option<Minor>) -> Option<&Finding> {
+        self.iter().find(|finding| finding.prevents_start(version))
+    }
+
+    /// Returns whether a restore from the database would lack data.
+    pub fn make_restore_incomplete(&self) -> bool {
+        self.iter()
+            .any(|finding| finding.restore == RestoreImpact::Incomplete)
+    }
+
+    /// Returns whether revisions are missing. A later scan cannot find that once etcd has compacted those revisions.
+    pub fn lacks_revisions(&self) -> bool {
+        self.iter()
+            .any(|finding| matches!(finding.defect, Defect::MissingRevisions { .. }))
+    }
+}
+
+impl fmt::Display for Findings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const MAX_SHOWN: usize = 3;
+
+        let shown: Vec<String> = self
+            .iter()
+            .take(MAX_SHOWN)
+            .map(Finding::to_string)
+            .collect();
+        f.write_str(&shown.join("; "))?;
+
+        match self.total - shown.len() as u64 {
+            0 => Ok(()),
+            more => write!(f, "; and {more} more"),
+        }
+    }
+}
