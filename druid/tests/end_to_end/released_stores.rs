@@ -13,7 +13,7 @@ use test_support::workdir::{druid, succeed};
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data");
 
 /// The released commits that wrote timelines.
-const VERSIONS: [&str; 2] = ["9cd7a8a", "3b4c33c"];
+const VERSIONS: [&str; 3] = ["9cd7a8a", "3b4c33c", "cf1d0f2"];
 
 #[test]
 fn forked_store_restores_every_timeline() {
