@@ -15,6 +15,7 @@
 
 mod api;
 mod client_tls;
+mod disk_markers;
 mod environment;
 mod fault_admission;
 mod faults;

@@ -2,6 +2,7 @@ module druid.local/processes
 
 go 1.24.0
 
-require github.com/fsnotify/fsnotify v1.9.0
-
-require golang.org/x/sys v0.13.0 // indirect
+require (
+	github.com/fsnotify/fsnotify v1.9.0
+	golang.org/x/sys v0.13.0
+)

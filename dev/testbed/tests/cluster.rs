@@ -5,6 +5,7 @@
     reason = "a test that cannot look fails"
 )]
 
+use std::fs::File;
 use std::io::{ErrorKind, Read as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -15,7 +16,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use test_support::named_cluster::{Named, UNABLE};
 use test_support::wait::eventually;
-use testbed::cluster::{Node, NodeError, Partition, Worker};
+use testbed::cluster::{Node, NodeError, Partition, Storage, Worker};
 
 const KUBELET_PORT: u16 = 10250;
 /// How long a connection must get no response to count as dropped.
@@ -185,6 +186,9 @@ fn failed_nodes_are_silent_and_leave_nothing_behind() {
     eventually("the kubelet listens", || connect(address).ok());
 
     let traces = cluster.traces();
+    let resources = traces.left().unwrap();
+    let is_loop_device = |resource: &&String| resource.starts_with("the loop device ");
+    assert_eq!(resources.iter().filter(is_loop_device).count(), 3);
     cluster.says("down");
     assert_eq!(traces.left().unwrap(), nothing());
     let routes = stdout(Command::new("ip").args(["route", "show", "match", &address.to_string()]));
@@ -246,21 +250,36 @@ fn reaches(from: &Worker, to: &Worker) -> bool {
     status.unwrap().success()
 }
 
+/// Both file systems belong to the node, so a broken check cannot harm this machine.
+fn require_other_file_systems_refused(worker: &Worker) {
+    let other_image = "/node/kubeconfig";
+    for (mount_point, reason) in [
+        ("/run", "is not on a loop device"),
+        ("/tmp/volumes", "is not backed by /node/kubeconfig"),
+    ] {
+        let mut cut = worker.command("/processes/cutpower").unwrap();
+        let output = cut.args([other_image, mount_point]).output().unwrap();
+        let why = String::from_utf8(output.stderr).unwrap();
+        assert!(!output.status.success() && why.contains(reason), "{why}");
+    }
+}
+
 #[test]
 #[ignore = "slow: waits for the eviction from a failed node"]
 fn a_volume_stays_on_its_node_through_every_fault() {
-    let cluster = match Node::start_with_workers(3) {
+    let cluster = match Node::start_with_workers(3, Storage::InMemory { bytes: 16 << 20 }) {
         Err(NodeError::NoContainerSupport(why)) => return test_support::skip(why),
         started => started.unwrap(),
     };
-    for worker in cluster.workers() {
-        worker.keep_volumes_in_memory("16m").unwrap();
-    }
     create_pod_with_volume(&cluster);
     let home = await_pod(&cluster);
-    let volume = home.volumes().read_dir().unwrap().next().unwrap().unwrap();
-    let marker = volume.path().join("marker");
-    std::fs::write(&marker, "").unwrap();
+    let volume = kubectl(
+        &cluster,
+        "get pvc/data-idle-0 --output=jsonpath={.spec.volumeName}",
+    );
+    let marker = home.volumes().join(volume).join("marker");
+    require_other_file_systems_refused(home);
+    File::create(&marker).unwrap().sync_all().unwrap();
 
     let other = cluster.workers().iter().find(|it| it.name() != home.name());
     let other = other.unwrap();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -11,7 +12,7 @@ use druid_operator_core::election::DEFAULT_LEASE;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use testbed::cluster::{Node, Worker};
+use testbed::cluster::{Node, Storage, Worker};
 use testbed::deploy::{self, Build};
 use testbed::{debian, image};
 
@@ -31,10 +32,10 @@ const VOLUMES: &str = "/tmp/hostpath_pv";
 const PROVISIONER: &str = "kube-controller-manager";
 /// Mount options of the tmpfs that all volumes share.
 const VOLUMES_SIZE: &str = "size=6g,mode=777";
-/// The size of each node's tmpfs, if there are several nodes.
-const WORKER_VOLUMES_SIZE: &str = "1g";
+/// The disk of each node, if there are several nodes.
+const WORKER_STORAGE: Storage = Storage::InMemory { bytes: 1 << 30 };
 const POD_LOGS: &str = "var/log/pods";
-/// The file that fills a tmpfs.
+/// The file that fills a file system of volumes.
 const BALLAST: &str = "ballast";
 /// The backup store prefix.
 pub(super) const PREFIX: &str = "chaos--main";
@@ -83,7 +84,7 @@ impl Environment {
         };
         let node = match nodes {
             Nodes::One => Node::start()?,
-            Nodes::Three => Node::start_with_workers(3)?,
+            Nodes::Three => Node::start_with_workers(3, WORKER_STORAGE)?,
         };
         let logs = match nodes {
             Nodes::One => vec![node.layout().directory().join(POD_LOGS)],
@@ -109,7 +110,9 @@ impl Environment {
 
     /// Creates the operator and the Etcd, and waits until all members are ready.
     pub(super) fn create(&mut self, plan: &Plan) -> Result<(), Box<dyn Error>> {
-        self.mount_volumes(plan.nodes)?;
+        if plan.nodes == Nodes::One {
+            self.mount_volumes()?;
+        }
         let archive = self.node.layout().directory().join("druid.tar");
         image::druid(&self.druid, &image::RELEASES, &archive)?;
         self.node.load(&archive)?;
@@ -153,14 +156,8 @@ impl Environment {
         worker.ok_or_else(|| format!("{} is not scheduled", member.name()).into())
     }
 
-    /// Mounts size-limited file systems for the volumes.
-    fn mount_volumes(&mut self, nodes: Nodes) -> Result<(), Box<dyn Error>> {
-        if nodes == Nodes::Three {
-            for worker in self.node.workers() {
-                worker.keep_volumes_in_memory(WORKER_VOLUMES_SIZE)?;
-            }
-            return Ok(());
-        }
+    /// Mounts a size-limited file system for the volumes of a single node.
+    fn mount_volumes(&mut self) -> Result<(), Box<dyn Error>> {
         self.on_node("mkdir", &["-p", "--mode=777", VOLUMES])?;
         let options = ["-t", "tmpfs", "-o", VOLUMES_SIZE, "tmpfs", VOLUMES];
         self.on_node("mount", &options)?;
@@ -183,7 +180,7 @@ impl Environment {
 
     pub(super) fn fill_volumes(&self) -> Result<(), Box<dyn Error>> {
         for (mut dd, ballast) in self.on_volumes("dd") {
-            // The count protects the host's disk in case the tmpfs is not mounted.
+            // The count protects the host's disk in case the file system is not mounted.
             dd.args(["if=/dev/zero", "bs=1M", "count=7K"])
                 .arg(format!("of={}", ballast.display()));
             let output = dd.stdin(Stdio::null()).env("LC_ALL", "C").output()?;
@@ -199,6 +196,11 @@ impl Environment {
     pub(super) fn free_volumes(&self) -> Result<(), Box<dyn Error>> {
         for (mut rm, ballast) in self.on_volumes("rm") {
             output(rm.arg("-f").arg(ballast).stdin(Stdio::null()))?;
+        }
+
+        // Without the sync, a power failure would bring the ballast back.
+        for worker in self.node.workers() {
+            File::open(worker.volumes())?.sync_all()?;
         }
         Ok(())
     }

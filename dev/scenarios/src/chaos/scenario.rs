@@ -9,6 +9,7 @@ use serde_json::json;
 use testbed::cluster::{Partition, Worker};
 use testbed::image::RELEASES;
 
+use super::disk_markers::DiskMarkers;
 use super::observed::Member;
 use super::plan::Roll;
 use super::replacement;
@@ -81,10 +82,12 @@ fn power_off(run: &mut Run<'_>) -> Result<(), Box<dyn Error>> {
         node.name(),
         leader.name()
     ));
+    let markers = DiskMarkers::write(&node)?;
     node.power_off()?;
     await_eviction(run, &leader)?;
     run.mark_fault("powering on");
-    Ok(node.power_on()?)
+    node.power_on()?;
+    markers.require_power_loss()
 }
 
 /// Clients and the backup store reach the old leader at first, so it could serve stale reads or write backups.

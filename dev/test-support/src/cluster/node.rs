@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, OnceLock};
 
-use testbed::cluster::{Node, NodeError, Traces};
+use testbed::cluster::{Node, NodeError, Storage, Traces};
 use testbed::image;
 
 use super::{Cluster, Running};
@@ -22,7 +22,7 @@ impl Cluster {
 
     /// Like [`Self::node`], with three nodes.
     pub fn three_nodes() -> Option<Arc<Self>> {
-        let cluster = Self::from_started(Node::start_with_workers(3))?;
+        let cluster = Self::from_started(Node::start_with_workers(3, Storage::OnDisk))?;
         cluster.load_images(&image::RELEASES);
         Some(Arc::new(cluster))
     }

@@ -13,7 +13,7 @@ use super::control_plane::{ControlPlaneError, Plan, is_ready};
 use super::layout::Layout;
 use super::name::ClusterName;
 use super::namespaces::{Hold, Namespaces};
-use super::node::{self, NodeError, NodeResource, Worker, machine};
+use super::node::{self, NodeError, NodeResource, Storage, Worker, machine};
 use super::process::{Identity, ProcessError};
 use super::record::{self, Kind, Process, Record, RecordError, read};
 use super::site::Site;
@@ -86,9 +86,12 @@ impl Kind {
 
     /// Prepares the tools that this kind of cluster requires.
     fn tools(self) -> Result<Tools, NamedError> {
-        if self != Self::ControlPlane {
-            machine::prepare().map_err(NodeError::from)?;
-        }
+        let prepared = match self {
+            Self::ControlPlane => Ok(()),
+            Self::Node => machine::prepare(),
+            Self::Workers(_) => machine::prepare_for_workers(),
+        };
+        prepared.map_err(NodeError::from)?;
         Ok(Tools::find()?)
     }
 
@@ -320,7 +323,14 @@ fn start_nodes(layout: &Layout, tools: &Tools, kind: Kind, nodes: u8) -> Result<
         }
         record.write(layout).map_err(|error| error.to_string())
     };
-    node::start(layout, tools, nodes, Hold::UntilDown, &mut remember)?;
+    node::start(
+        layout,
+        tools,
+        nodes,
+        Storage::OnDisk,
+        Hold::UntilDown,
+        &mut remember,
+    )?;
     Ok(())
 }
 

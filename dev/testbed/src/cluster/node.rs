@@ -9,6 +9,7 @@
 
 pub(crate) mod cgroup;
 mod handle;
+mod loop_devices;
 pub(crate) mod machine;
 pub(crate) mod plan;
 pub(crate) mod ready;
@@ -38,7 +39,7 @@ pub use machine::NoContainerSupport;
 use plan::{PAUSE_IMAGE, Plan, Role, file};
 pub use traces::Traces;
 pub(crate) use worker::WORKERS;
-pub use worker::{Partition, Worker};
+pub use worker::{Partition, Storage, Worker};
 
 #[derive(Debug, Error)]
 pub enum NodeError {
@@ -95,6 +96,10 @@ pub enum NodeError {
     },
     #[error("{0} is powered off; power it on first")]
     PoweredOff(String),
+    #[error(
+        "/dev/{0} is still in use; stop the processes that have files open on the node's volumes, and retry"
+    )]
+    LoopDeviceInUse(String),
     #[error("found no node-local volume for the PVC {0:?}; check that it exists and is bound")]
     NoVolume(String),
 }
@@ -209,7 +214,9 @@ pub(crate) fn remove(init: &Identity, link: Option<Link>) -> Result<(), NodeErro
     if let Some(link) = link {
         link.remove()?;
     }
-    Ok(cgroup::remove(&cgroup::name(init))?)
+    let cluster = cgroup::name(init);
+    cgroup::remove(&cluster)?;
+    loop_devices::await_release(&loop_devices::image_prefix(&cluster))
 }
 
 /// Starts a cluster and waits until it can run pods. Each resource is recorded before it is used, so that a partially
@@ -218,6 +225,7 @@ pub(crate) fn start(
     layout: &Layout,
     tools: &Tools,
     nodes: u8,
+    storage: Storage,
     hold: Hold,
     remember: &mut ResourceRecorder<'_>,
 ) -> Result<Started, NodeError> {
@@ -248,7 +256,7 @@ pub(crate) fn start(
         network,
         workers: Vec::new(),
     };
-    match bring_up(&mut started, layout, tools, nodes, remember) {
+    match bring_up(&mut started, layout, tools, nodes, storage, remember) {
         Ok(()) => Ok(started),
         Err(error) => {
             let _ = started.end();
@@ -262,6 +270,7 @@ fn bring_up(
     layout: &Layout,
     tools: &Tools,
     nodes: u8,
+    storage: Storage,
     remember: &mut ResourceRecorder<'_>,
 ) -> Result<(), NodeError> {
     let site = Site::Node {
@@ -312,7 +321,7 @@ fn bring_up(
     started
         .workers
         .iter()
-        .try_for_each(|it| it.create(&pause))?;
+        .try_for_each(|it| it.create(storage, &pause))?;
     started.workers.iter().try_for_each(Worker::await_ready)?;
     ready::await_node(started, layout)?;
     apply(tools, layout, "StorageClass", &volumes::storage_class())

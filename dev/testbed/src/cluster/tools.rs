@@ -62,7 +62,7 @@ pub const COREDNS: Package = Package {
     programs: &["coredns"],
 };
 
-/// Helpers that supervise processes and make volumes writable.
+/// Helpers that supervise processes, make volumes writable and cut the power of a disk.
 const PROCESSES: Module = Module {
     name: "processes",
     directory: "dev/testbed/processes",
@@ -71,7 +71,7 @@ const PROCESSES: Module = Module {
 
 const HELPERS: Programs = Programs {
     what: "the cluster helpers",
-    packages: &["./leash", "./pause", "./volumes"],
+    packages: &["./cutpower", "./leash", "./pause", "./volumes"],
 };
 
 /// Object store servers.

@@ -9,7 +9,7 @@ use crate::cluster::node::{Partition, Worker};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Fault {
-    /// Kill all processes of a node and silence its network; volumes and images are kept
+    /// Silence the network of a node and kill its processes; its volumes lose all unsynced writes
     PowerOff(NodeArgs),
     /// Boot a node that is powered off, or replace a lost node with an empty one
     PowerOn(NodeArgs),

@@ -17,7 +17,10 @@ use super::super::process::Identity;
 use super::super::tools::Tools;
 use super::plan::file;
 use super::volumes::{Mounts, set_mounts};
-use super::{NodeError, Started, Traces, WORKERS, Worker, load_everywhere, machine, start};
+use super::{
+    NodeError, NodeResource, Started, Storage, Traces, WORKERS, Worker, load_everywhere, machine,
+    start,
+};
 use crate::cluster::namespaces::Hold;
 
 /// A single-node cluster, or the control plane of several [`Worker`]s. It stops when it is dropped or the test process
@@ -34,36 +37,50 @@ impl Node {
     /// Starts a node and waits until it can run pods: about 15 s, plus a few minutes on first use. Returns
     /// [`NodeError::NoContainerSupport`] if the machine cannot run containers.
     pub fn start() -> Result<Self, NodeError> {
-        Self::start_nodes(1, None)
+        machine::prepare()?;
+        Self::start_nodes(1, Storage::OnDisk, None)
     }
 
     /// Like [`Self::start`], with the binaries of another Kubernetes version and `coredns`.
     pub fn start_with_kubernetes(packages: &Packages) -> Result<Self, NodeError> {
-        Self::start_nodes(1, Some(packages))
+        machine::prepare()?;
+        Self::start_nodes(1, Storage::OnDisk, Some(packages))
     }
 
     /// Starts a control plane that runs no pods, and `count` nodes that do. The control plane, DNS and this machine's
     /// access to Services survive the loss of any of them.
-    pub fn start_with_workers(count: u8) -> Result<Self, NodeError> {
+    pub fn start_with_workers(count: u8, storage: Storage) -> Result<Self, NodeError> {
         if !WORKERS.contains(&count) {
             return Err(NodeError::WorkerCount { count });
         }
-        Self::start_nodes(count, None)
+        machine::prepare_for_workers()?;
+        Self::start_nodes(count, storage, None)
     }
 
-    fn start_nodes(nodes: u8, kubernetes: Option<&Packages>) -> Result<Self, NodeError> {
-        machine::prepare()?;
+    fn start_nodes(
+        nodes: u8,
+        storage: Storage,
+        kubernetes: Option<&Packages>,
+    ) -> Result<Self, NodeError> {
         let tools = kubernetes.map_or_else(Tools::find, Tools::with_kubernetes)?;
         let layout = Layout::new(&fresh_directory()?);
         let mut server = String::new();
-        let started = start(&layout, &tools, nodes, Hold::WhileWeRun, &mut |resources| {
+        let mut remember_server = |resources: &[NodeResource]| {
             for resource in resources {
-                if let super::NodeResource::Server(it) = resource {
+                if let NodeResource::Server(it) = resource {
                     server.clone_from(it);
                 }
             }
             Ok(())
-        })?;
+        };
+        let started = start(
+            &layout,
+            &tools,
+            nodes,
+            storage,
+            Hold::WhileWeRun,
+            &mut remember_server,
+        )?;
         Ok(Self {
             layout,
             tools,

@@ -7,7 +7,7 @@ use thiserror::Error;
 use crate::debian::{self, run};
 
 /// The binaries that a node requires, with their Debian packages.
-const PROGRAMS: [(&str, &str); 9] = [
+const PROGRAMS: [(&str, &str); 10] = [
     ("unshare", "util-linux"),
     ("nsenter", "util-linux"),
     ("ip", "iproute2"),
@@ -17,6 +17,7 @@ const PROGRAMS: [(&str, &str); 9] = [
     ("containerd", "containerd"),
     ("ctr", "containerd"),
     ("crun", "crun"),
+    ("mkfs.ext4", "e2fsprogs"),
 ];
 
 /// Locations of the CNI plugins in common distributions.
@@ -40,6 +41,12 @@ pub enum NoContainerSupport {
     Cgroup(&'static str),
     #[error("the kernel has no overlay file system; load its module (`modprobe overlay`)")]
     Overlay,
+    #[error(
+        "several nodes require loop devices ({0}); load the module (`modprobe loop`), or use a single node"
+    )]
+    LoopDevices(String),
+    #[error("several nodes require ext4; load its module (`modprobe ext4`), or use a single node")]
+    Ext4,
     #[error("these packages are missing, and there is no apt-get to install them: {}", .0.join(", "))]
     Packages(Vec<&'static str>),
     #[error("`{line}` failed ({why}); install manually: {}", packages.join(", "))]
@@ -71,10 +78,7 @@ pub(crate) fn prepare() -> Result<(), NoContainerSupport> {
             return Err(NoContainerSupport::Packages(still));
         }
     }
-    let kinds = std::fs::read_to_string("/proc/filesystems").unwrap_or_default();
-    // A module that is not loaded yet is not listed; mounting loads it.
-    if !kinds.lines().any(|it| it.ends_with("\toverlay")) && run("modprobe", &["overlay"]).is_err()
-    {
+    if !has_file_system("overlay") {
         return Err(NoContainerSupport::Overlay);
     }
     if let Some(controller) = CONTROLLERS.into_iter().find(|it| !has_controller(it)) {
@@ -85,6 +89,23 @@ pub(crate) fn prepare() -> Result<(), NoContainerSupport> {
     let words = "--fork --pid --mount --net --uts --ipc --propagation=private sh -ec";
     let words: Vec<_> = words.split(' ').chain([probe]).collect();
     run("unshare", &words).map_err(NoContainerSupport::Namespaces)
+}
+
+/// Like [`prepare`], and checks that the disk images of workers can be mounted.
+pub(crate) fn prepare_for_workers() -> Result<(), NoContainerSupport> {
+    prepare()?;
+    if !has_file_system("ext4") {
+        return Err(NoContainerSupport::Ext4);
+    }
+    run("losetup", &["--find"]).map_err(NoContainerSupport::LoopDevices)
+}
+
+fn has_file_system(kind: &str) -> bool {
+    let kinds = std::fs::read_to_string("/proc/filesystems").unwrap_or_default();
+    let is_listed = kinds.split_whitespace().any(|it| it == kind);
+
+    // A module that is not loaded yet is not listed.
+    is_listed || run("modprobe", &[kind]).is_ok()
 }
 
 fn has_controller(controller: &str) -> bool {

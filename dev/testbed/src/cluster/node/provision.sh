@@ -14,10 +14,18 @@ watch() {
     done
 }
 
+# Runs a command on the disk of a node, and syncs the list of volumes so that a power failure does not undo the change.
+# The lock waits for a power-off or a power-on, which unmounts the disk.
+on_disk() {
+    disk=$1
+    shift
+    flock "/node/nodes/$disk" sh -c '"$@" && sync "$0"' "/tmp/$disk" "$@"
+}
+
 watch persistentvolumes '{.status.phase} {.metadata.name} {.spec.persistentVolumeReclaimPolicy} {.metadata.labels.node}' |
     while read -r phase volume policy node; do
         [ "$phase $policy" = "Released Delete" ] && [ -n "$node" ] || continue
-        rm -rf "/tmp/$node/$volume" "/tmp/$node/$volume.delayed"
+        on_disk "$node" rm -rf "/tmp/$node/$volume" "/tmp/$node/$volume.delayed" || continue
         kubectl delete persistentvolume "$volume" --ignore-not-found --wait=false
     done &
 
@@ -28,7 +36,7 @@ fields="$fields {.metadata.annotations.volume\.kubernetes\.io/selected-node} {.s
 watch persistentvolumeclaims "$fields" |
     while read -r phase namespace claim uid size modes class requested node bound; do
         [ "$phase $requested" = "Pending $provisioner" ] && [ -n "$node" ] && [ -z "$bound" ] || continue
-        mkdir -p -m 777 "/tmp/$node/pvc-$uid"
+        on_disk "$node" mkdir -p -m 777 "/tmp/$node/pvc-$uid" || continue
         kubectl create --validate=false --filename=- <<END
 apiVersion: v1
 kind: PersistentVolume

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::super::process::Identity;
-use super::cgroup;
+use super::{cgroup, loop_devices};
 use crate::cluster::network::interface_index;
 
 /// The resources of one node. They can be serialized for another process.
@@ -63,6 +63,9 @@ impl Traces {
         }
         for group in cgroup::everywhere(&self.cgroup).map_err(io::Error::other)? {
             left.push(format!("the control group {}", group.display()));
+        }
+        for device in loop_devices::attached(&loop_devices::image_prefix(&self.cgroup)) {
+            left.push(format!("the loop device {device}"));
         }
         for entry in std::fs::read_dir("/sys/class/net")? {
             let name = entry?.file_name().to_string_lossy().into_owned();

@@ -1,5 +1,7 @@
 //! The node-local volumes of a cluster with workers.
 
+use std::fs::File;
+
 use serde_json::{Value, json};
 
 use super::super::layout::Layout;
@@ -64,7 +66,9 @@ pub(crate) fn set_mounts(
             return Ok(());
         }
         if from.exists() {
+            // Without the sync, a power failure would undo the rename.
             return std::fs::rename(&from, to)
+                .and_then(|()| File::open(worker.volumes())?.sync_all())
                 .map_err(|source| NodeError::File { path: from, source });
         }
     }

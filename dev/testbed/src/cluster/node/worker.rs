@@ -3,6 +3,7 @@
 //! A worker's namespaces and cgroups are nested in those of the control plane, so stopping the control plane removes
 //! them too. A worker's state is kept in its directory, so any process can control it.
 
+mod disk;
 mod power;
 
 use std::net::Ipv4Addr;
@@ -18,6 +19,7 @@ use super::plan::{Role, file};
 use super::{NodeError, load, ready, succeeded};
 use crate::cluster::namespaces::{Namespaces, seen};
 use crate::cluster::network::{Network, node_name};
+pub use disk::Storage;
 
 /// The supported numbers of workers.
 pub(crate) const WORKERS: RangeInclusive<u8> = 2..=8;
@@ -128,31 +130,13 @@ impl Worker {
         paths.take_while(|path| path.exists()).collect()
     }
 
-    /// Returns the directory on this machine that has one subdirectory per volume, also while the node is off.
-    pub fn volumes(&self) -> PathBuf {
-        self.control_plane.path(&self.disk())
-    }
-
-    /// Returns the directory of the volumes, as the control plane sees it.
-    fn disk(&self) -> PathBuf {
-        Path::new("/tmp").join(&self.name)
-    }
-
-    /// Mounts a tmpfs of this size, such as `2g`, for the volumes. It hides existing volumes, and survives a power
-    /// failure.
-    pub fn keep_volumes_in_memory(&self, size: &str) -> Result<(), NodeError> {
-        let mut mount = self.control_plane.command("mount");
-        mount.args(["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"]);
-        self.run("mount the volumes of", mount.arg(self.disk()))
-    }
-
     /// Powers the node off, and deletes its volumes, its Local stores and its `Node`. PVs and PVCs remain. Powering it
     /// on afterwards adds an empty node with the same name.
     pub fn lose(&self) -> Result<(), NodeError> {
         self.power_off()?;
         let stores = self.role().files(&seen()).directory().join("var/gardener");
         let mut wipe = self.control_plane.command("find");
-        wipe.args([self.disk(), stores]);
+        wipe.args([self.mount_point(), stores]);
         self.run("wipe", wipe.args(["-mindepth", "1", "-delete"]))?;
         self.kubectl("delete", &["--ignore-not-found"])
     }

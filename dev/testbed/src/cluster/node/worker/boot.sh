@@ -11,7 +11,7 @@ ln -sfn /run "$own/var/run"
 mount --bind "/var/lib/$name" "$own/var/lib"
 mount --rbind "$own/var" /var
 mount --bind /var/gardener /etc/gardener
-mount --rbind "/tmp/$name" "$own/tmp/volumes"
+mount --bind "/tmp/$name" "$own/tmp/volumes"
 mount --rbind "$own/tmp" /tmp
 
 mount -t proc proc /proc

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 
-use super::Worker;
+use super::{Storage, Worker};
 use crate::cluster::namespaces::{Namespaces, await_worker, seen};
 use crate::cluster::network::Network;
 use crate::cluster::node::plan::{Plan, file};
@@ -12,14 +12,9 @@ use crate::cluster::node::{NodeError, cgroup, ready};
 use crate::cluster::process::{Component, Identity};
 
 impl Worker {
-    /// Creates the node's directories and powers it on for the first time.
-    pub(crate) fn create(&self, pause_image: &Path) -> Result<(), NodeError> {
-        for directory in [self.layout().directory(), &self.volumes()] {
-            std::fs::create_dir_all(directory).map_err(file(directory))?;
-        }
-        // A file system that is mounted for the volumes later must propagate to the running node.
-        let mut mount = self.control_plane.command("mount");
-        self.run("create", mount.args(["--make-shared", "/tmp"]))?;
+    /// Creates the node's disk and powers the node on for the first time.
+    pub(crate) fn create(&self, storage: Storage, pause_image: &Path) -> Result<(), NodeError> {
+        self.create_disk(storage)?;
         self.load(pause_image)?;
         self.power_on()
     }
@@ -35,11 +30,18 @@ impl Worker {
         running.ok_or_else(|| NodeError::PoweredOff(self.name.clone()))
     }
 
-    /// Kills all processes of the node without notifying their peers. Volumes and images are kept, including writes
-    /// that were not synced.
+    /// Kills all processes of the node without notifying their peers. Its volumes lose all writes that were not synced.
+    /// Container images, logs and Local stores are kept.
     pub fn power_off(&self) -> Result<(), NodeError> {
         let _lock = self.lock()?;
-        self.halt()
+        if self.is_on() {
+            // No peer may learn of the I/O errors that follow the cut. The cut precedes the kill, because an exiting
+            // process can still cause writes.
+            Network::disconnect_worker(&self.control_plane, self.index)?;
+            self.cut_disk_power()?;
+        }
+        self.halt()?;
+        self.remount_disk()
     }
 
     /// Boots the node. It becomes `Ready` a few seconds later; see [`Self::await_ready`].
@@ -49,6 +51,9 @@ impl Worker {
             return Ok(());
         }
         self.halt()?;
+
+        // This completes an interrupted power-off, and syncs all changes made to the volumes while the node was off.
+        self.remount_disk()?;
         self.boot().inspect_err(|_| drop(self.halt()))
     }
 
@@ -134,7 +139,7 @@ impl Worker {
         self.layout().directory().join("init.json")
     }
 
-    /// Serializes powering the node on and off across threads and processes.
+    /// Serializes powering the node on and off across threads and processes. `provision.sh` takes the same lock.
     fn lock(&self) -> Result<File, NodeError> {
         let layout = self.layout();
         File::open(layout.directory())
