@@ -1,5 +1,6 @@
 //! Recovery from permanent quorum loss: two of three volumes are destroyed under write load.
 
+mod ahead_of_wal;
 mod damaged;
 mod five;
 mod joined;

@@ -19,10 +19,18 @@ pub enum Mismatch {
         /// The index of the `.snap` file that etcd starts from.
         start: u64,
     },
-    /// etcd would skip new entries as already applied, so writes hang.
+    /// The database has applied entries that the WAL lacks. etcd would skip any new entries at these indexes.
+    ///
+    /// etcd 3.6 and later apply committed entries while they sync them, so a power loss can cause this state. etcd could
+    /// start on it, because a quorum of other members has those entries, and every leader sends them again.
+    ///
+    /// Accepting the state is still unsafe, because it cannot be told from a truncated WAL. That member may have been part
+    /// of the quorum that committed the entries. It can now help to elect a lagging peer, which writes other entries at
+    /// the same indexes. This member skips them, and the members diverge without an error.
     #[error(
-        "the database is at raft index {applied}, but the WAL ends at index {last}: the WAL is truncated or \
-         belongs to another member"
+        "the database is at raft index {applied}, but the WAL ends at index {last}: a power loss interrupted a WAL \
+         sync (etcd 3.6 or later), or the WAL is truncated or belongs to another member; a rejoin or a quorum-loss \
+         recovery takes the data from the other members"
     )]
     Ahead { applied: u64, last: u64 },
 }
@@ -56,6 +64,17 @@ mod tests {
             revision: Revision::new(50).unwrap(),
             applied,
             ..Database::none()
+        }
+    }
+
+    #[test]
+    fn database_ahead_of_the_wal_names_a_power_loss_and_the_remedies() {
+        let log = Tail::new(10, 11, vec![true]);
+        let refusal = newest_revision(&applied(12), &log, false).unwrap_err();
+
+        let message = refusal.to_string();
+        for expected in ["a power loss", "a rejoin", "a quorum-loss recovery"] {
+            assert!(message.contains(expected), "{message}");
         }
     }
 
