@@ -47,7 +47,14 @@ impl Leases {
         let mut leases = Self::default();
         base.rows(bucket::LEASE, |row: Row<'_>| {
             let lease = Lease::decode(row.value).map_err(|why| CopyError::record(&row, why))?;
-            leases.records.insert(lease.id.cast_unsigned(), lease);
+
+            // etcd would expire the lease after the time that remained at its last checkpoint. The client may have
+            // renewed the lease since then, and needs the full TTL to reconnect.
+            let restarted = Lease {
+                remaining_ttl: 0,
+                ..lease
+            };
+            leases.records.insert(lease.id.cast_unsigned(), restarted);
             Ok(())
         })?;
         Ok(leases)

@@ -283,6 +283,23 @@ fn gap_between_deltas_is_reported() {
 }
 
 #[test]
+fn lease_with_a_checkpoint_restarts_with_its_full_ttl() {
+    let mut record = Vec::new();
+    Lease {
+        id: 7,
+        ttl: 70,
+        remaining_ttl: 2,
+    }
+    .encode(&mut record);
+    let mut base = base();
+    base.insert(b"lease".to_vec(), [(lease(7, 70).0, record)].into());
+
+    let (new, _) = replay(&base, plan(), &[]).unwrap();
+
+    assert_eq!(new[&b"lease"[..]], [lease(7, 70)].into());
+}
+
+#[test]
 fn lease_granted_after_the_base_gets_a_record_while_it_has_keys() {
     let events = [
         put(b"a", 6, 7, Some(9)),
