@@ -62,6 +62,7 @@ fn intact_store_is_verified_inspected_and_restored() {
         text.contains("Restored revision 102") && text.contains(".before-"),
         "{text}"
     );
+    assert!(text.contains("a member that joins"), "{text}");
     let names = workdir.volume();
     assert_eq!(names.len(), 2, "{names:?}");
     // The store is read only.

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use druid_backup_core::origin::Origin;
+use druid_backup_core::raft_index::is_raised;
 use druid_backup_core::timeline::{REVISION_BUMP, TimelineId};
 use druid_common::units;
 use druid_store::input::Input;
@@ -188,6 +189,13 @@ impl Report {
             "Users and roles are those of the full snapshot (revision {}); deltas do not record them.",
             self.users_and_roles_revision
         ));
+        // etcd does not count a snapshot from the leader as applied. From 3.6 on, a new member then rejects its own
+        // registration if the index is high, until it has applied a later entry.
+        if is_raised(self.raft_index) {
+            text.add(
+                "On etcd 3.6 and later, a member that joins this cluster may not start until the next write; if it waits, write any key.",
+            );
+        }
         self.describe_bump(&mut text);
         for alarm in &self.alarms {
             text.add(format_args!(
