@@ -19,6 +19,7 @@ pub enum Kind {
     ClusterIdMismatch,
     ClusterShared,
     BootstrappedWithExistingCluster,
+    CorruptDataReplaced,
     DataLost,
     DataVolumesReady,
     DatabaseSpaceAvailable,
@@ -47,7 +48,7 @@ pub const BY_STATUS: [Kind; 6] = [
 ];
 
 impl Kind {
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
         Self::AllFieldsStored,
         Self::AllMembersReady,
         Self::AllMembersUpdated,
@@ -59,6 +60,7 @@ impl Kind {
         Self::BootstrappedWithExistingCluster,
         Self::ClusterIdMismatch,
         Self::ClusterShared,
+        Self::CorruptDataReplaced,
         Self::DataLost,
         Self::DataVolumesReady,
         Self::DatabaseSpaceAvailable,
@@ -89,6 +91,7 @@ impl Kind {
             Self::BootstrappedWithExistingCluster => "BootstrappedWithExistingCluster",
             Self::ClusterIdMismatch => "ClusterIDMismatch",
             Self::ClusterShared => "ClusterShared",
+            Self::CorruptDataReplaced => "CorruptDataReplaced",
             Self::DataLost => "DataLost",
             Self::DataVolumesReady => "DataVolumesReady",
             Self::DatabaseSpaceAvailable => "DatabaseSpaceAvailable",
@@ -135,6 +138,9 @@ impl Kind {
             }
             Self::ClusterShared => {
                 "a move has joined this Etcd and another into one cluster; false for a retired source"
+            }
+            Self::CorruptDataReplaced => {
+                "a member has replaced corrupt data at its start; the message describes the last case"
             }
             Self::DataLost => {
                 "a single member without a backup store has started empty; the message describes the last loss"

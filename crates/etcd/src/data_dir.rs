@@ -9,6 +9,7 @@
 //! <data directory>/member/left_in_store           the last backup revision that a restore deliberately skipped
 //! <parent>/safe_guard                             the namespace that owns the volume
 //! <parent>/lease_uid                              the UID of the member Lease with which etcd last ran
+//! <parent>/corruption_report                      the last corrupt data that the member has replaced
 //! <parent>/recovered                              the last recovery order on this volume
 //! <parent>/held                                   exists while a recovery keeps the member on hold
 //! <parent>/seeded                                 the result of the last order that made this member a seed

@@ -27,6 +27,7 @@ pub mod auth;
 mod backup;
 mod bootstrap;
 mod cluster_id;
+mod corruption;
 mod data_loss;
 mod events;
 mod history;
@@ -110,6 +111,7 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
         bootstrap::withhold_readiness(inputs, &mut found);
     }
     merge(&mut status, &BY_STATUS, found, now);
+    corruption::note(inputs, &mut status, now);
     data_loss::note(inputs, &mut status, now);
     restored::note(inputs, &mut status, now);
     joining::note(inputs, all_ready, &mut status, now);

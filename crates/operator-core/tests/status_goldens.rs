@@ -157,6 +157,7 @@ fn member_leases(leases: &BTreeMap<String, Value>) -> BTreeMap<MemberName, Membe
                     backup_failure: None,
                     restore: None,
                     loss: None,
+                    corruption: None,
                     auth: None,
                     holder,
                     renewed,

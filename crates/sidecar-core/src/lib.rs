@@ -8,7 +8,7 @@
 //!   (orders after quorum loss).
 //! - Starting etcd: [`argv`] (Go-style flags), [`handshake`] (when etcd may start) and [`config`].
 //! - Stopping etcd: [`shutdown`].
-//! - Communication with the operator: [`lease`], [`data_loss`] and [`relay`] (calls through the Lease).
+//! - Communication with the operator: [`lease`], [`data_loss`], [`corruption`] and [`relay`] (calls through the Lease).
 //! - The HTTP API: [`snapshot`], [`member`] and [`metrics`]. [`druid_util::routes`] has its access rules.
 
 pub mod argv;
@@ -18,6 +18,7 @@ pub mod backup_report;
 pub mod config;
 pub mod config_file;
 pub mod continuity;
+pub mod corruption;
 pub mod data_loss;
 pub mod defragment;
 pub mod discovery;

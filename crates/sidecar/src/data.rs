@@ -20,6 +20,7 @@ use druid_etcd_format::data_dir::ClusterId;
 use druid_etcd_format::data_dir::summary::DataSummary;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::continuity::LocalHistory;
+use druid_sidecar_core::corruption::CorruptionReport;
 use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe, VolumeOwner};
 use druid_sidecar_core::recovery::{MemberData, OrderRecord};
 use druid_sidecar_core::replaced_objects::LeaseIdentity;
@@ -275,6 +276,18 @@ impl DataVolume {
     pub(crate) async fn clear_unpublished_restore(&self) -> Result<(), DataError> {
         self.run(|dir| fs::remove_file(dir.file(RESTORE_REPORT)))
             .await
+    }
+
+    /// Returns the last report of replaced corrupt data, if it is readable.
+    pub(crate) async fn corruption_report(&self) -> Option<CorruptionReport> {
+        self.run(DataDir::corruption_report).await.ok()?
+    }
+
+    pub(crate) async fn record_corruption(
+        &self,
+        report: CorruptionReport,
+    ) -> Result<(), DataError> {
+        self.run(move |dir| dir.record_corruption(&report)).await
     }
 
     /// Makes `start-etcd` stop the etcd that runs on the data.

@@ -141,6 +141,9 @@ async fn renew_member_lease(
         .as_ref()
         .and_then(|it| it.failure())
         .into();
+    if let Some(corruption) = reports.data.corruption_report().await {
+        lease::annotate(&mut patch, &corruption.patch());
+    }
     let restore = reports.data.unpublished_restore().await;
     if let Some(restore) = &restore {
         lease::annotate(&mut patch, &restore.patch());

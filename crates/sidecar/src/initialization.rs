@@ -27,6 +27,7 @@ use std::time::{Duration, Instant};
 
 use druid_backup::metrics::SharedMetrics;
 use druid_common::clock;
+use druid_sidecar_core::corruption::{CorruptionReport, Repair};
 use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::handshake::Status;
 use druid_sidecar_core::initialize::{
@@ -235,8 +236,31 @@ impl Initializer {
         // An order that was withdrawn may have left a WAL replay behind.
         self.seed.replay.discard();
 
-        self.execute_action(action, config).await?;
+        // A join can fail after it has moved the data aside, and the next attempt then finds no corruption.
+        if action.joins() {
+            self.report_corruption(&inputs.data, Repair::Rejoin, config)
+                .await;
+        }
+        if let Some(repair) = self.execute_action(action, config).await? {
+            self.report_corruption(&inputs.data, repair, config).await;
+        }
+
         Ok(self.release_hold(action).await?)
+    }
+
+    /// Logs the corruption of replaced data, if there was any, and leaves the report for the heartbeats.
+    async fn report_corruption(&self, replaced: &LocalData, repair: Repair, config: &MemberConfig) {
+        let Some(report) = CorruptionReport::new(replaced, repair, clock::now()) else {
+            return;
+        };
+
+        tracing::warn!(member = %config.name, "{report}");
+        if let Err(error) = self.data.record_corruption(report).await {
+            tracing::warn!(
+                error = error.to_string(),
+                "saving the corruption report failed"
+            );
+        }
     }
 
     /// Reports lost data. The report must succeed before the start, because nothing on the volume shows the loss

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use druid_backup_core::timeline::{REVISION_BUMP, Reason};
 use druid_sidecar_core::backup_report::{RESTORE, RestoreReport, STANDING};
+use druid_sidecar_core::corruption;
 use druid_sidecar_core::lease::{KEEP_VOLUMES, START};
 use nix::sys::signal::Signal;
 use serde_json::json;
@@ -461,7 +462,7 @@ fn member_that_was_set_back_stays_if_quorum_needs_it() {
 #[test]
 #[ignore = "slow: waits until etcd admits a learner"]
 fn member_with_a_store_and_a_corrupt_wal_rejoins() {
-    let (mut pods, _leases) = stored(3, None);
+    let (mut pods, leases) = stored(3, None);
     start(&mut pods.members);
     fill(&pods.members[2], "k", 10);
     kill_all(&mut pods.members[2]);
@@ -469,6 +470,7 @@ fn member_with_a_store_and_a_corrupt_wal_rejoins() {
     damage(&pods.members[2]);
     pods.members[2].start();
     await_rejoin(&pods.members[2], 1);
+    await_annotation(&leases, &pods.members[2].name, corruption::REPORT, "Rejoin");
 }
 
 #[test]

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use druid_sidecar_core::data_loss;
+use druid_sidecar_core::{corruption, data_loss};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use super::histories::lose_volume;
+use super::histories::{await_annotation, lose_volume};
 use super::leases::Leases;
 use test_support::etcd::Release::V3_5_27;
 use test_support::sidecar::backed::{ask, await_based, call, kill_all, names, put, with_store};
@@ -293,10 +293,11 @@ pub(super) fn damage(member: &Pod) {
 #[test]
 fn corrupt_wal_loses_no_write_with_an_older_backup_or_none() {
     for stored in [false, true] {
-        let mut pods = if stored {
-            with_store(V3_5_27, &[])
+        let (mut pods, leases) = if stored {
+            (with_store(V3_5_27, &[]), None)
         } else {
-            leased(1).0
+            let (pods, leases) = leased(1);
+            (pods, Some(leases))
         };
         let member = &mut pods.members[0];
         member.start();
@@ -311,6 +312,10 @@ fn corrupt_wal_loses_no_write_with_an_older_backup_or_none() {
         member.await_ready();
         assert_eq!(keys(member), 200, "with a store: {stored}");
         assert!(member.log("server").contains("action=Rebuild"));
+        assert!(member.log("server").contains("may be lost; cause: WAL"));
+        if let Some(leases) = &leases {
+            await_annotation(leases, "a-0", corruption::REPORT, "WalRebuild");
+        }
         let aside = aside(member);
         assert!(aside.len() == 1 && aside[0].join("member/snap/db").exists());
         put(member, "more", "v");

@@ -11,7 +11,9 @@ use druid_kubectl::logic::doctor::{
 };
 use druid_kubectl::logic::{Colours, EtcdObject};
 use druid_operator_core::status::Lookup;
+use druid_sidecar_core::corruption::{CorruptionReport, Repair};
 use druid_sidecar_core::data_loss::LossReport;
+use druid_sidecar_core::initialize::LocalData;
 use druid_sidecar_core::initialize::Wait;
 use druid_sidecar_core::lease::annotate;
 use druid_sidecar_core::replaced_objects::Mismatch;
@@ -1348,6 +1350,30 @@ fn a_data_loss_needs_attention_for_a_day() {
 
         let report = diagnose(&seen, now());
         assert_eq!(codes(&report), ["DataLost"]);
+        assert_eq!(report.verdict, verdict);
+    }
+}
+
+#[test]
+fn replaced_corruption_is_listed_for_a_week_and_needs_attention_after_a_recent_loss() {
+    let listed: &[&str] = &["CorruptDataReplaced"];
+    for (repair, hours, expected, verdict) in [
+        (Repair::WalRebuild, 23, listed, OverallHealth::Action),
+        (Repair::WalRebuild, 25, listed, OverallHealth::Healthy),
+        (Repair::Rejoin, 1, listed, OverallHealth::Healthy),
+        (Repair::Rejoin, 169, &[], OverallHealth::Healthy),
+    ] {
+        let data = LocalData::Broken("page 7".to_owned());
+        let corruption = CorruptionReport::new(&data, repair, ago(hours * 3600)).unwrap();
+        let mut leases = leases([3, 5, 8], 41);
+        annotate(&mut leases[1], &corruption.patch());
+        let seen = DoctorInputs {
+            leases: found(leases),
+            ..healthy()
+        };
+
+        let report = diagnose(&seen, now());
+        assert_eq!(codes(&report), expected);
         assert_eq!(report.verdict, verdict);
     }
 }

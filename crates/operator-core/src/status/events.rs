@@ -36,10 +36,12 @@ pub fn backup_events(
             event(it, LOSSY.contains(&it.reason.as_str())),
         ));
     }
-    if let Some(loss) = find(after, Kind::DataLost)
-        && previous(Kind::DataLost).is_none_or(|old| old.message != loss.message)
-    {
-        events.push(("Start".to_owned(), event(loss, true)));
+    for kind in [Kind::DataLost, Kind::CorruptDataReplaced] {
+        if let Some(it) = find(after, kind)
+            && previous(kind).is_none_or(|old| old.message != it.message)
+        {
+            events.push(("Start".to_owned(), event(it, true)));
+        }
     }
     for kind in [
         Kind::BackupHistoryConsistent,

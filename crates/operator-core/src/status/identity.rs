@@ -74,6 +74,7 @@ mod tests {
             backup_failure: None,
             restore: None,
             loss: None,
+            corruption: None,
             auth: None,
             holder: Some(text.to_owned()),
             renewed: None,

@@ -9,6 +9,7 @@ use druid_backup_core::timeline::TimelineStatus;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::auth::AuthReport;
 use druid_sidecar_core::backup_report::RestoreReport;
+use druid_sidecar_core::corruption::CorruptionReport;
 use druid_sidecar_core::data_loss::LossReport;
 use druid_upgrade::etcd::cluster::ClusterState;
 use druid_upgrade::etcd::member::MemberName;
@@ -133,6 +134,8 @@ pub struct MemberLease {
     pub restore: Option<RestoreReport>,
     /// The member's last start without its data.
     pub loss: Option<LossReport>,
+    /// The last corrupt data that the member has replaced.
+    pub corruption: Option<CorruptionReport>,
     pub auth: Option<AuthReport>,
 }
 

@@ -39,6 +39,7 @@ fn inputs() -> StatusInputs {
         backup_failure: None,
         restore: None,
         loss: None,
+        corruption: None,
         auth: None,
         holder: Some(format!(
             "a{ordinal}:c1:{}",

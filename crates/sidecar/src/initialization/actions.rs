@@ -13,6 +13,7 @@ use druid_backup_core::point::Point;
 use druid_backup_core::timeline::{Reason, TimelineId};
 use druid_common::clock;
 use druid_sidecar_core::backup_report::RestoreReport;
+use druid_sidecar_core::corruption::Repair;
 use druid_sidecar_core::initialize::{Action, LocalData, OnDemand, Probe};
 use druid_sidecar_core::metrics::{Restore, Work};
 
@@ -22,25 +23,26 @@ use crate::bootstrap::BootstrapError;
 use crate::mounted_config::MemberConfig;
 use crate::restorer::{RestoreRequest, RestoredMember};
 
-/// The message in the member Lease after a rebuild.
-const REBUILT_MESSAGE: &str = "the WAL was corrupt and was rebuilt from its readable part; the latest writes may be \
-    lost; the corrupt data is kept next to the data directory";
-
 impl Initializer {
+    /// Returns the repair if the action has rebuilt or restored the data.
     pub(crate) async fn execute_action(
         &self,
         action: Action,
         config: &MemberConfig,
-    ) -> Result<(), InitError> {
+    ) -> Result<Option<Repair>, InitError> {
         self.members.expect_list(action.joins());
 
         match action {
             Action::Keep => self.clear_removal_marks().await,
             Action::Alone => self.continue_as_single_member(config).await?,
-            Action::Rebuild => self.rebuild_wal().await?,
+            Action::Rebuild => {
+                self.rebuild_wal().await?;
+                return Ok(Some(Repair::WalRebuild));
+            }
             Action::Begin | Action::StartEmpty | Action::Follow => self.move_data_aside().await?,
             Action::Restore => {
-                self.restore(config, RestoreRequest::latest()).await?;
+                let report = self.restore(config, RestoreRequest::latest()).await?;
+                return Ok(Some(Repair::Restore(report.point.revision)));
             }
             Action::Clone => self.clone_source(config).await?,
             Action::Join => Box::pin(self.join(config)).await?,
@@ -50,7 +52,7 @@ impl Initializer {
                     .await?;
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// A failure does not keep etcd from starting: 3.5 ignores the marks, and the preflight for 3.6 finds them.
@@ -79,8 +81,6 @@ impl Initializer {
     async fn rebuild_wal(&self) -> Result<(), InitError> {
         let old_data = self.data.rebuild().await.map_err(InitError::Rebuild)?;
         tracing::warn!(at = ?old_data, "WAL rebuilt; the old data was moved aside");
-
-        self.report_start(REBUILT_MESSAGE).await;
         Ok(())
     }
 

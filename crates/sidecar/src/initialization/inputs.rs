@@ -135,7 +135,8 @@ impl Initializer {
             Decision::Wait(_) => return,
             Decision::Refuse(_) => false,
             Decision::Do(action) | Decision::Obey(_, action) => {
-                tracing::info!(?action, ?took, cluster = ?inputs.cluster, "start action chosen");
+                let corruption = inputs.data.corruption();
+                tracing::info!(?action, ?took, cluster = ?inputs.cluster, corruption, "start action chosen");
                 true
             }
         };

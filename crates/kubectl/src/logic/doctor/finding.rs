@@ -5,6 +5,7 @@ use druid_api::{Condition, Time};
 use druid_operator_core::etcds::risks::Risk;
 use druid_operator_core::ops_task::Maintenance;
 use druid_operator_core::render::SpecError;
+use druid_sidecar_core::corruption::CorruptionReport;
 use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::recovery::Order;
 use druid_upgrade::etcd::member::MemberName;
@@ -96,6 +97,13 @@ pub enum Finding {
     /// A single member without a backup store lost its data and started empty. After 24 hours, this is only a note.
     #[error("{report}")]
     DataLost { report: LossReport, is_recent: bool },
+    /// A member has replaced corrupt data in the last 7 days. This is only a note, except for 24 hours if writes may be lost.
+    #[error("{member}: {report}")]
+    CorruptDataReplaced {
+        member: String,
+        report: CorruptionReport,
+        is_recent_loss: bool,
+    },
     /// The database is full, and automatic maintenance has not freed enough space.
     #[error("{0}")]
     DatabaseFull(String),
@@ -398,6 +406,7 @@ impl Finding {
             Self::Corrupt => "AlarmCorrupt",
             Self::DataDiverged { .. } => "DataDiverged",
             Self::DataLost { .. } => "DataLost",
+            Self::CorruptDataReplaced { .. } => "CorruptDataReplaced",
             Self::DatabaseFull(_) => "DatabaseFull",
             Self::RestoreTestFailed(_) => "RestoreTestFailed",
             Self::RestoreTestInconclusive(_) => "RestoreTestInconclusive",
@@ -515,6 +524,10 @@ impl Finding {
             | Self::DataLost {
                 is_recent: true, ..
             }
+            | Self::CorruptDataReplaced {
+                is_recent_loss: true,
+                ..
+            }
             | Self::MemberNotStarted(_)
             | Self::JoinBlocked { .. }
             | Self::RestoreTestInconclusive(_)
@@ -560,6 +573,10 @@ impl Finding {
             | Self::Acknowledged
             | Self::DataLost {
                 is_recent: false, ..
+            }
+            | Self::CorruptDataReplaced {
+                is_recent_loss: false,
+                ..
             }
             | Self::VersionEndOfLife(_)
             | Self::QuorumOnOneNode(_)

@@ -128,7 +128,8 @@ impl Judge {
             self.check_blocked_join(observed, report);
             self.members(etcd, report);
         }
-        self.found.extend(data_loss::finding(&observed.leases, now));
+        self.found
+            .extend(data_loss::findings(&observed.leases, now));
         let (orders, gaps) = orders::orders(observed);
         self.found.extend(orders);
         self.gaps.extend(gaps);

@@ -117,6 +117,17 @@ impl Target<'_> {
         ]
     }
 
+    fn corrupt_data_replaced(self) -> Vec<Act> {
+        let Self { namespace, name } = self;
+        vec![
+            only("check the member's disk and node for hardware errors"),
+            run(
+                "if there is a backup store, test the backup, which may come from that disk",
+                format!("kubectl druid verify {name} -n {namespace} --wait"),
+            ),
+        ]
+    }
+
     fn describe(self, pod: &str) -> String {
         self.kubectl(&format!("describe pod {pod}"))
     }
@@ -449,6 +460,7 @@ impl Finding {
             Self::Suspended => of.reconciliation("resume"),
             Self::NotReconciled => of.reconciliation("trigger"),
             Self::DataLost { .. } => of.data_lost(),
+            Self::CorruptDataReplaced { .. } => of.corrupt_data_replaced(),
             Self::NoStore => vec![run("configure a backup store", of.edit("spec.backup.store", "edit"))],
             Self::StorePublic(_) => vec![only(PUBLIC_STORE_REMEDY)],
             Self::StoreCredentialsWide => vec![only(WIDE_CREDENTIALS_REMEDY)],

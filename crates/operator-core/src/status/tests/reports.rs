@@ -4,6 +4,8 @@ use druid_backup_core::point::Point;
 use druid_backup_core::timeline::{Conflict, Reason, TimelineId, TimelineStatus};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::backup_report::{self, RestoreReport};
+use druid_sidecar_core::corruption::{CorruptionReport, Repair};
+use druid_sidecar_core::initialize::LocalData;
 use serde_json::{Value, json};
 
 use super::*;
@@ -163,6 +165,22 @@ fn each_restore_is_reported_once() {
     assert_eq!(step(&mut inputs, 2), ["RestoredFromBackup"]);
     lease(&mut inputs, 2).restore = None;
     assert!(step(&mut inputs, 3).is_empty());
+}
+
+#[test]
+fn each_replacement_of_corrupt_data_is_reported_once() {
+    let mut inputs = backed_up();
+    for (ordinal, second) in [(2, 0), (0, 10), (2, 20)] {
+        let data = LocalData::Broken("page 7".to_owned());
+        let report = CorruptionReport::new(&data, Repair::Rejoin, at(second)).unwrap();
+        lease(&mut inputs, ordinal).corruption =
+            CorruptionReport::from_annotations(&annotations(&report.patch()));
+
+        assert_eq!(step(&mut inputs, second), ["CorruptMemberRejoined"]);
+        let condition = find(&inputs.previous, Kind::CorruptDataReplaced).unwrap();
+        assert_eq!(condition.message, format!("e-{ordinal}: {report}"));
+        assert!(step(&mut inputs, second + 1).is_empty());
+    }
 }
 
 /// Returns inputs in which the Lease with the later of two restores has been deleted.

@@ -36,6 +36,7 @@ fn a_lease() -> impl Strategy<Value = Option<MemberLease>> {
         backup_failure: None,
         restore: None,
         loss: None,
+        corruption: None,
         auth: None,
         holder,
         renewed: renewed.map(at),

@@ -16,6 +16,7 @@ use druid_operator_core::status::{
 };
 use druid_sidecar_core::auth::AuthReport;
 use druid_sidecar_core::backup_report::{FAILURE, RestoreReport, standing};
+use druid_sidecar_core::corruption::CorruptionReport;
 use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::lease::START;
 use druid_upgrade::etcd::cluster::Answered;
@@ -188,6 +189,7 @@ fn member_lease(lease: &Lease) -> MemberLease {
         standing: standing(annotations),
         restore: RestoreReport::of(annotations),
         loss: LossReport::from_annotations(annotations),
+        corruption: CorruptionReport::from_annotations(annotations),
         auth: AuthReport::from_annotations(annotations),
         holder: spec.holder_identity,
         renewed: renew_time(lease),
