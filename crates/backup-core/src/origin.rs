@@ -2,30 +2,26 @@
 //!
 //! `druid restore` cannot start a timeline itself: its credentials may be read-only, and the restored cluster may never
 //! write to that store. The origin is therefore a row in a bucket that etcd ignores, replicates and keeps through
-//! defragmentation. No client can see it, except in a snapshot. The row has a page of its own near the start of the file,
-//! so the snapshotter reads only the first [`SEARCH_BYTES`] of a snapshot stream, and needs no disk space.
+//! defragmentation. No client can see it, except in a snapshot. The row never changes within one file,
+//! because every restore writes a new file.
+//!
+//! Released sidecars search only the first 64 MiB of a snapshot stream, for a page of 4 KiB that starts with the row. A
+//! restore therefore gives the row a page of its own near the start of the file. A defragmentation can move it anywhere.
 
 use std::convert::Infallible;
 
 use druid_etcd_format::Revision;
-use druid_etcd_format::bolt::{ReadAt, Row};
+use druid_etcd_format::bolt::{ReadAt, Row, RowSearch, WantedRow};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::database::{self, CopyError, Rows};
 use super::timeline_id::TimelineId;
 
-/// Defragmentation copies the buckets in the order of their names, and commits every 10,000 rows. It can therefore move
-/// the page behind at most that many rows of bucket `key`.
 pub(super) const BUCKET: &[u8] = b"druid";
-pub const SEARCH_BYTES: usize = 64 << 20;
-pub const PAGE_BYTES: usize = 4096;
-
 const KEY: &[u8] = b"restoredFrom";
-/// bbolt embeds a bucket in its parent's page unless it exceeds a quarter of a page.
-const PADDED_BYTES: usize = PAGE_BYTES / 2;
-/// The page header and the header of the only element precede the key.
-const KEY_OFFSET: usize = 32;
+/// Half a page of 4 KiB. bbolt embeds a bucket in its parent's page unless it exceeds a quarter of a page.
+const PADDED_BYTES: usize = 2048;
 
 /// Identifies a restore. All members of the restored cluster get the same value. The JSON field names are a stored
 /// format.
@@ -68,12 +64,17 @@ impl Origin {
         Rows::from([(KEY.to_vec(), format!("{text:PADDED_BYTES$}").into_bytes())])
     }
 
-    /// Returns the origin if it is on the page with this number. A page starts with its number, unlike a stored value
-    /// that happens to contain another database.
-    pub fn in_page(number: u64, page: &[u8]) -> Option<Self> {
-        let value = page.get(KEY_OFFSET..)?.strip_prefix(KEY)?;
-        let origin = serde_json::from_slice(value.get(..PADDED_BYTES)?).ok();
-        origin.filter(|_| page.starts_with(&number.to_le_bytes()))
+    fn decode(value: &[u8]) -> Option<Self> {
+        serde_json::from_slice(value).ok()
+    }
+
+    /// Starts a search for the origin in a snapshot stream.
+    pub fn search() -> RowSearch<Self> {
+        RowSearch::new(WantedRow {
+            bucket: BUCKET,
+            key: KEY,
+            decode: Self::decode,
+        })
     }
 
     pub fn of_database<S: ReadAt>(
@@ -82,7 +83,7 @@ impl Origin {
         let mut origin = None;
         database::open(source)?.rows(BUCKET, |row: Row<'_>| {
             if row.key == KEY {
-                origin = serde_json::from_slice(row.value).ok();
+                origin = Self::decode(row.value);
             }
             Ok::<(), CopyError<_, _>>(())
         })?;

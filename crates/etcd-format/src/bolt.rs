@@ -19,6 +19,7 @@ mod commit;
 mod grow;
 mod outline;
 mod read;
+mod search;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -31,6 +32,7 @@ use thiserror::Error;
 pub use commit::{Commit, retain};
 pub use outline::{Outline, OutlineWriter};
 pub use read::{PastEnd, ReadAt, Reader, Row, WalkError, is_unmodified_copy, length, walk};
+pub use search::{RowSearch, WantedRow};
 pub use write::{DrainError, Finish, PageSize, Sink, StreamingWriter, WriteError, Writer};
 
 /// Corruption in a bbolt file.

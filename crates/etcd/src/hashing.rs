@@ -8,7 +8,7 @@
 //! That fallback waits until etcd's metrics show no running hash, and loads the database with the non-blocking `Hash`
 //! call.
 
-mod live_file;
+pub(super) mod live_file;
 #[cfg(test)]
 mod tests;
 
@@ -43,7 +43,7 @@ pub(super) enum Hasher {
 }
 
 impl Client {
-    /// Computes hashes, and reads the auth state, from the member's database file.
+    /// Computes hashes, and reads the auth state and the origin, from the member's database file.
     #[must_use]
     pub fn with_database(mut self, path: PathBuf) -> Self {
         self.hasher = Some(Arc::new(Hasher::File(path)));
@@ -134,7 +134,7 @@ impl Client {
 
 /// Why a [`Hasher`] has no result.
 #[derive(Debug)]
-enum NoHash {
+pub(super) enum NoHash {
     /// etcd's own `HashKV` would fail too.
     Member(Kind),
     /// The file or the sidecar is unusable.

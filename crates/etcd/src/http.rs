@@ -32,6 +32,10 @@ pub struct Versions {
     pub cluster: Option<Minor>,
 }
 
+/// Identifies an etcd process by its exact start time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Process(u64);
+
 #[derive(Deserialize)]
 struct VersionBody {
     etcdserver: String,
@@ -135,6 +139,13 @@ impl Http {
     pub async fn start_time(&self, deadline: Duration) -> Result<Option<u64>, Error> {
         let body = self.metrics(deadline).await?;
         Ok(metric(&body, "process_start_time_seconds"))
+    }
+
+    /// Returns `None` if the metrics are unavailable.
+    pub(super) async fn process(&self, deadline: Duration) -> Option<Process> {
+        let body = self.metrics(deadline).await.ok()?;
+        let start_time = gauge(&body, "process_start_time_seconds")?;
+        Some(Process(start_time.to_bits()))
     }
 
     /// Returns the auth revision, or `None` if the metric is missing.

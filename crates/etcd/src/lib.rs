@@ -19,6 +19,7 @@ mod http;
 mod login;
 pub mod members;
 pub mod observe;
+mod origin;
 mod relayed_text;
 pub mod shim;
 pub mod shutdown;
@@ -90,6 +91,7 @@ pub struct Client {
     /// Whether TLS is used without a client certificate.
     lacks_certificate: bool,
     hasher: Option<Arc<hashing::Hasher>>,
+    last_origin: origin::LastSearch,
 }
 
 /// A channel that adds the authentication token, once there is one.
@@ -156,6 +158,7 @@ impl Client {
             login: None,
             quota: Arc::default(),
             hasher: None,
+            last_origin: Arc::default(),
             lacks_certificate: tls.is_some_and(|tls| !tls.has_certificate),
         })
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use druid_backup_core::history::{Fingerprint, LastRevision};
-use druid_backup_core::origin::{Origin, PAGE_BYTES, SEARCH_BYTES};
+use druid_backup_core::origin::Origin;
 use druid_etcd::{Client, Error, Event, Kind};
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
@@ -18,23 +18,9 @@ const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A defragmentation delays the start of a snapshot stream.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns the restore that created the member's database, from the start of a snapshot stream.
+/// Returns the restore that created the member's database.
 pub(crate) async fn origin_of(client: &Client) -> Result<Option<Origin>, Error> {
-    let mut stream = client.snapshot(SNAPSHOT_TIMEOUT).await?;
-    let (mut pending, mut number) = (Vec::new(), 0);
-    while number < SEARCH_BYTES / PAGE_BYTES
-        && let Some(chunk) = stream.next(SNAPSHOT_TIMEOUT).await?
-    {
-        pending.extend_from_slice(&chunk);
-        for page in pending.chunks_exact(PAGE_BYTES) {
-            if let Some(origin) = Origin::in_page(number as u64, page) {
-                return Ok(Some(origin));
-            }
-            number += 1;
-        }
-        pending.drain(..pending.len() / PAGE_BYTES * PAGE_BYTES);
-    }
-    Ok(None)
+    Box::pin(client.origin(SNAPSHOT_TIMEOUT)).await
 }
 
 /// Returns the fingerprint of a past revision, or `None` if etcd no longer has its events.

@@ -84,6 +84,11 @@ pub(super) fn page_size(head: &[u8]) -> Result<usize, BoltDamage> {
     Ok(Meta::of_head(head)?.page_size)
 }
 
+/// Returns the root page of the tree of buckets, from the same leading bytes as [`length`].
+pub(super) fn root_page(head: &[u8]) -> Result<u64, BoltDamage> {
+    Ok(Meta::of_head(head)?.root)
+}
+
 /// Returns whether both meta pages have the same root, as in the copy that bbolt streams for a snapshot. Every commit
 /// that changes a row writes a new root to one of them.
 pub fn is_unmodified_copy(head: &[u8]) -> bool {

@@ -113,3 +113,41 @@ async fn hash_that_runs_in_etcd_is_detected() {
     // Abandoned calls end too.
     etcd.hash(0, D).await.unwrap();
 }
+
+fn snapshot_streams(node: &Node) -> u64 {
+    let metrics = metrics(node);
+    let started = metrics.lines().find(|line| {
+        line.starts_with("grpc_server_started_total") && line.contains(r#"method="Snapshot""#)
+    });
+    started
+        .unwrap()
+        .rsplit(' ')
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stream_is_searched_for_the_origin_once_per_process_and_only_without_the_file() {
+    let mut cluster = Cluster::start(&[Release::V3_5_27]);
+    let node = &cluster.nodes[0];
+    let etcd = filled(node).await;
+
+    // This stream only holds the transaction open.
+    let local = etcd.clone().with_database(database_of(&node.data));
+    assert_eq!(local.origin(D).await.unwrap(), None);
+    assert_eq!(snapshot_streams(node), 1);
+
+    for _ in 0..2 {
+        assert_eq!(etcd.origin(D).await.unwrap(), None);
+        assert_eq!(snapshot_streams(node), 2);
+    }
+
+    cluster.restart(0, Release::V3_5_27);
+    until_async("the client has reconnected", async || {
+        etcd.origin(D).await.is_ok()
+    })
+    .await;
+    assert_eq!(snapshot_streams(&cluster.nodes[0]), 1);
+}

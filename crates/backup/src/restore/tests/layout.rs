@@ -1,6 +1,6 @@
 //! The pages of a restored database: where the snapshotter finds the origin, and which trees etcd can change.
 
-use druid_backup_core::origin::{Origin, PAGE_BYTES};
+use druid_backup_core::origin::Origin;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd_format::data_dir::Identity;
 use test_support::etcd::Release;
@@ -35,7 +35,17 @@ fn restore_latest(fixture: &Fixture, identity: &Identity, dir: &DataDir) -> Repl
     restored.unwrap().replayed
 }
 
-/// The snapshotter searches only the start of a database, however large that is.
+/// Finds the origin as released sidecars do, in the first pages of a database.
+fn origin_for_released_sidecars(database: &[u8]) -> Option<Origin> {
+    let mut pages = (0..10_u64).zip(database.chunks(4096));
+    pages.find_map(|(number, page)| {
+        let headers = page.strip_prefix(&number.to_le_bytes())?;
+        let value = headers[24..].strip_prefix(b"restoredFrom")?;
+        serde_json::from_slice(&value[..2048]).ok()
+    })
+}
+
+/// Released sidecars search only the start of a database, however large that is.
 #[test]
 fn origin_precedes_the_history_even_if_no_row_changes() {
     let fixture = Fixture::new();
@@ -45,10 +55,28 @@ fn origin_precedes_the_history_even_if_no_row_changes() {
     let replayed = restore_latest(&fixture, &identity(), &dir);
 
     let database = fs::read(dir.database()).unwrap();
-    let found = (0..10)
-        .zip(database.chunks(PAGE_BYTES))
-        .find_map(|(number, page)| Origin::in_page(number, page));
+    let found = origin_for_released_sidecars(&database);
     assert_eq!(found, Some(replayed.origin.unwrap()));
+}
+
+#[test]
+fn origin_is_read_from_the_stream_and_from_the_file_after_a_defragmentation() {
+    let fixture = Fixture::new();
+    fixture.full(&dense_history(2000), 2000, 100);
+    let mut restored = None;
+    let member = Member::start(&fixture, Release::V3_5_27, |identity, dir| {
+        let origin = restore_latest(&fixture, identity, dir).origin.unwrap();
+        restored = Some((origin, dir.database()));
+    });
+    let (origin, path) = restored.unwrap();
+
+    fixture.runtime.block_on(async {
+        member.etcd.defragment(D).await.unwrap();
+        let with_file = member.etcd.clone().with_database(path);
+        for etcd in [&with_file, &member.etcd] {
+            assert_eq!(etcd.origin(D).await.unwrap(), Some(origin));
+        }
+    });
 }
 
 /// A branch page has room for 123 leaves, so the small rows at the end are on the first leaf that does not fit.

@@ -1,0 +1,76 @@
+//! Reads the [`Origin`] of a running member's database, which no call of etcd returns.
+//!
+//! A process with access to the database file follows the tree of buckets, which costs a few pages. Any other process
+//! searches a snapshot stream. To prove that there is no origin, that search must reach the tree of buckets, which can
+//! be at the end of the database. Its result is therefore kept until etcd restarts, which every restore requires.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use druid_backup_core::origin::Origin;
+
+use super::hashing::{Hasher, NoHash, live_file};
+use super::http::Process;
+use super::{Client, Error, Kind};
+
+/// Without the metrics, the search runs again, so a slow response must not delay it for long.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The result of the last search, which the clones of a client share.
+pub(super) type LastSearch = Arc<Mutex<Option<(Process, Option<Origin>)>>>;
+
+impl Client {
+    /// Returns the restore that created the member's database. `deadline` applies to each chunk of the stream.
+    pub async fn origin(&self, deadline: Duration) -> Result<Option<Origin>, Error> {
+        if let Some(Hasher::File(path)) = self.hasher.as_deref() {
+            match self.origin_in_file(path, deadline).await {
+                Ok(origin) => return Ok(origin),
+                Err(NoHash::Member(kind)) => return Err(self.error("Snapshot", kind)),
+                // The file is unreadable, or so small that the stream cannot hold its transaction open.
+                Err(NoHash::Hasher(_)) => {}
+            }
+        }
+
+        // The process is identified first, so that the result of an earlier process is never kept for its successor.
+        let process = self.http.process(METRICS_TIMEOUT).await;
+        let last_search = || {
+            self.last_origin
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        if let Some((searched, origin)) = *last_search()
+            && process == Some(searched)
+        {
+            return Ok(origin);
+        }
+
+        let origin = self.origin_in_stream(deadline).await?;
+        *last_search() = process.map(|process| (process, origin));
+        Ok(origin)
+    }
+
+    async fn origin_in_file(
+        &self,
+        path: &Path,
+        deadline: Duration,
+    ) -> Result<Option<Origin>, NoHash> {
+        live_file::read(self, path, deadline, |database| {
+            Ok(Origin::of_database(database)?)
+        })
+        .await
+    }
+
+    async fn origin_in_stream(&self, deadline: Duration) -> Result<Option<Origin>, Error> {
+        let invalid = |damage| self.error("Snapshot", Kind::BadAnswer(format!("{damage}")));
+
+        let mut stream = self.snapshot(deadline).await?;
+        let mut search = Origin::search();
+        while !search.is_complete()
+            && let Some(chunk) = stream.next(deadline).await?
+        {
+            search.feed(&chunk).map_err(invalid)?;
+        }
+        search.finish().map_err(invalid)
+    }
+}
