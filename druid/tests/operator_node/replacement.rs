@@ -81,6 +81,10 @@ fn a_diverged_leader_is_replaced_and_the_corrupt_alarm_is_cleared() {
     let result = await_success(&ns, "first")["result"].take();
     assert_eq!(result["clearedAlarms"], json!(["CORRUPT"]), "{result:#}");
     assert_eq!(result["replacement"]["oldClaimUID"], claim);
+    assert!(
+        text(&result["snapshot"]["name"]).starts_with("Full-"),
+        "{result:#}"
+    );
     assert!(await_end(&ns, "second", "Rejected", REFUSED).contains("got a new PVC"));
     assert_ne!(claim_uid(&ns, &diverged), claim);
     assert_eq!(marker(&ns, &diverged), VALUE);

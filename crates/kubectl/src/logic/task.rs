@@ -57,6 +57,9 @@ impl TaskSummary {
                 if let Some(verification) = &result.verification {
                     return Self::Succeeded(verification.lines().into_iter().collect());
                 }
+                if result.replacement.is_some() {
+                    return Self::Succeeded(Line::new(message).into());
+                }
                 Self::Succeeded(match (&result.snapshot, &result.members) {
                     (Some(snapshot), _) => taken(snapshot),
                     (None, Some(members)) => {

@@ -1,7 +1,7 @@
 //! Parses the sidecar's snapshot responses. They use etcd-backup-restore's format, to which druid's sidecar adds the
 //! size and the digest.
 
-use druid_api::TaskResult;
+use druid_api::{TaskResult, TaskSnapshot};
 use druid_backup_core::Hole;
 use druid_util::lines::{MAX_ERROR_CHARS, excerpt};
 use jiff::Timestamp;
@@ -34,6 +34,18 @@ pub struct Snapshot {
     pub size: Option<i64>,
     /// The hexadecimal digest of the stored object. Only druid's sidecar reports it.
     pub sha256: Option<String>,
+}
+
+impl From<Snapshot> for TaskSnapshot {
+    fn from(snapshot: Snapshot) -> Self {
+        Self {
+            name: snapshot.name,
+            revision: snapshot.revision,
+            size: snapshot.size,
+            sha256: snapshot.sha256,
+            verified_at: None,
+        }
+    }
 }
 
 #[derive(Debug, Deserialize)]

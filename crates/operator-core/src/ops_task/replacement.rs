@@ -46,7 +46,7 @@ pub use observed::{
     Comparison, Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, VersionLimit,
 };
 use safety::DataCheck;
-pub use step::{Step, replacement_summary};
+pub use step::{Step, missing_snapshot_warning, replacement_summary};
 
 const DEFAULT_TIMEOUT_SECONDS: i64 = 900;
 

@@ -1,9 +1,7 @@
 //! Builds the status and Events of a task. Texts that etcd-druid also writes are identical to etcd-druid's.
 
 use druid_api::conditions::{Finding, Kind, Truth};
-use druid_api::{
-    Condition, EtcdOpsTaskStatus, LastError, TaskOperation, TaskResult, TaskSnapshot, Time,
-};
+use druid_api::{Condition, EtcdOpsTaskStatus, LastError, TaskOperation, TaskResult, Time};
 use jiff::Timestamp;
 
 use super::answer::{Snapshot, TaskOutput};
@@ -318,13 +316,7 @@ fn error(failure: &TaskFailure, phase: Phase, now: Timestamp) -> LastError {
 
 fn result(snapshot: &Snapshot) -> TaskResult {
     TaskResult {
-        snapshot: Some(TaskSnapshot {
-            name: snapshot.name.clone(),
-            revision: snapshot.revision,
-            size: snapshot.size,
-            sha256: snapshot.sha256.clone(),
-            verified_at: None,
-        }),
+        snapshot: Some(snapshot.clone().into()),
         ..TaskResult::default()
     }
 }

@@ -1,6 +1,8 @@
 //! Executes a member replacement in a loop: observe, get the next step from
 //! `druid_operator_core::ops_task::replacement`, and execute it.
 
+mod snapshot;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -46,8 +48,19 @@ pub(super) async fn attempt(task: &TaskContext, member: &str) -> Result<TaskOutp
         comparison: None,
         awaited: "the members to respond".to_owned(),
         allowance: Duration::ZERO,
+        database_bytes: 0,
     };
-    run(&mut operation).await
+
+    match run(&mut operation).await? {
+        TaskOutput::Done(summary, result) if task.attempt.store => {
+            let allowance = read_allowance(operation.database_bytes);
+            Ok(snapshot::add_full_snapshot(task, summary, result, allowance).await)
+        }
+        output @ (TaskOutput::Done(..)
+        | TaskOutput::Taken(_)
+        | TaskOutput::Compacted(_)
+        | TaskOutput::Skipped) => Ok(output),
+    }
 }
 
 /// What one operator process keeps between the steps of a replacement.
@@ -63,6 +76,8 @@ struct ReplacementAttempt<'a> {
     awaited: String,
     /// The task's deadline includes [`MAX_ALLOWANCE`], of which only this much may be used.
     allowance: Duration,
+    /// The size of the largest database in the last observation.
+    database_bytes: u64,
 }
 
 /// Comparing reads the entire databases, so consecutive steps share one result.
@@ -122,9 +137,9 @@ impl Operation for ReplacementAttempt<'_> {
 impl ReplacementAttempt<'_> {
     /// The members are hashed before and after the replacement, and the new member receives the database.
     fn check_deadline(&mut self, etcd: &ClusterState) -> Result<(), TaskFailure> {
-        let bytes = etcd
-            .database_bytes()
-            .unwrap_or_default()
+        self.database_bytes = etcd.database_bytes().unwrap_or_default();
+        let bytes = self
+            .database_bytes
             .saturating_mul(etcd.members.len() as u64);
         self.allowance = self.allowance.max(2 * read_allowance(bytes));
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use druid_api::TaskSnapshot;
 use druid_backup_core::verification::{Cause, Verdict};
 use druid_operator_core::ops_task::{
     SnapshotRequest, TaskFailure, TaskOutput, parse_verification, require_verified,
@@ -35,13 +34,7 @@ pub(super) async fn attempt(
         if let TaskOutput::Taken(snapshot) = leader.take(request, deadline).await? {
             taken = Some(snapshot.revision);
             if request != SnapshotRequest::Delta {
-                result.snapshot = Some(TaskSnapshot {
-                    name: snapshot.name,
-                    revision: snapshot.revision,
-                    size: snapshot.size,
-                    sha256: snapshot.sha256,
-                    verified_at: None,
-                });
+                result.snapshot = Some(snapshot.into());
             }
         }
         task.report(

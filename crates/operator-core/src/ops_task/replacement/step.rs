@@ -6,6 +6,8 @@ use std::fmt;
 use druid_api::{ReplacementResult, TaskResult};
 use druid_upgrade::etcd::member::{MemberId, MemberName};
 
+use crate::ops_task::Sidecar;
+
 /// The next step of a replacement. `through` is the member that receives the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -91,4 +93,15 @@ pub fn replacement_summary(result: &TaskResult) -> String {
         parts.push("alarm CORRUPT cleared".to_owned());
     }
     parts.join("; ")
+}
+
+/// Describes why a replacement has ended without its full snapshot, and how to take that snapshot.
+pub fn missing_snapshot_warning(sidecar: &Sidecar, why: &str) -> String {
+    let Sidecar {
+        namespace, etcd, ..
+    } = sidecar;
+    format!(
+        "the latest full snapshot may come from the replaced member, so run kubectl druid snapshot {etcd} -n \
+         {namespace} --full --wait; the task's own snapshot failed: {why}"
+    )
 }
