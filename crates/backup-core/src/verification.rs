@@ -5,6 +5,7 @@
 
 mod compare;
 mod scratch;
+mod tally;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use druid_util::lines::{Line, excerpt};
 
 pub use compare::{HashComparison, KeyDigest, compare_hash};
 pub use scratch::{ScratchBudget, ScratchFull};
+pub use tally::{MemberOutcome, Tally};
 
 /// A message is copied into a Lease, a condition and the operator's state.
 const MAX_MESSAGE_CHARS: usize = 800;

@@ -8,6 +8,7 @@ use druid_backup::metrics::{CONTENT_TYPE as METRICS_CONTENT_TYPE, SharedMetrics}
 use druid_backup::restore::replaced;
 use druid_backup_core::catalog::Detail;
 use druid_backup_core::snapshotter::Denial;
+use druid_backup_core::verification::{Cause, Verdict};
 use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_etcd::compare::hash_timeout;
 use druid_etcd::{hashing, observe};
@@ -38,6 +39,7 @@ use super::seed::Seed;
 use super::seed::wal_replay::IsolationError;
 use super::snapshot_error::{self, NoSnapshot};
 use super::snapshots::MemberSnapshots;
+use super::verifier::members::voters_to_compare;
 
 const JSON: &str = "application/json";
 /// The timeout of each request to the local member. `/member` takes three times as long if the member hangs.
@@ -236,7 +238,7 @@ impl Api {
         )
     }
 
-    /// Runs a restore test against the local member. Only the leader's sidecar knows what the store must contain.
+    /// Runs a restore test against the voting members. Only the leader's sidecar knows what the store must contain.
     async fn restore_test(&self) -> ServerResponse {
         let (Some(verifier), Some(snapshots)) = (&self.seed().store, &self.snapshots) else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
@@ -259,7 +261,15 @@ impl Api {
             Err(error) => return internal_error(error),
         };
 
-        let test = verifier.compare(self.clients.local(), cluster, database_bytes, uploaded);
+        let members = match Box::pin(voters_to_compare(&self.delegate)).await {
+            Ok(members) => members,
+            Err(error) => {
+                let result = Verdict::Inconclusive(Cause::Unavailable).because(error);
+                return to_response(Ok(json!(result)));
+            }
+        };
+
+        let test = verifier.compare(members, cluster, database_bytes, uploaded);
         to_response(Box::pin(test).await)
     }
 

@@ -1,5 +1,7 @@
 //! Verifies a stored full snapshot, or runs a test restore.
 
+pub(super) mod members;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -9,7 +11,7 @@ use druid_backup::restore::database::{self, Replayed, RestoreError};
 use druid_backup::restore::progress::BesideEtcd;
 use druid_backup::restore::read::ReadError;
 use druid_backup::restore::source::RestoreSource;
-use druid_backup::restore::verification::RestoreTest;
+use druid_backup::restore::verification::{ComparedMember, RestoreTest};
 use druid_backup_core::auth::{AuthLoss, UserNames};
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::names::Kind;
@@ -18,7 +20,6 @@ use druid_backup_core::replay::Plan;
 use druid_backup_core::restorable::{BaseChoice, Loss};
 use druid_backup_core::verification::{ScratchBudget, Verdict};
 use druid_common::files::scratch::{Scratch, Volume};
-use druid_etcd::Client;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_sidecar_core::recovery::lineage::own_timeline;
@@ -171,11 +172,11 @@ impl Verifier {
         .await
     }
 
-    /// Runs a restore test against `etcd`, whose database has `database_bytes`. The store must reach `uploaded`. If the
+    /// Runs a restore test against `members`, whose databases have `database_bytes`. The store must reach `uploaded`. If the
     /// caller is canceled, the test stops.
     pub(crate) async fn compare(
         &self,
-        etcd: Client,
+        members: Vec<ComparedMember>,
         cluster: Option<ClusterId>,
         database_bytes: u64,
         uploaded: Revision,
@@ -193,7 +194,7 @@ impl Verifier {
                     listing: listing.on(timeline),
                     scratch: self.spool.clone(),
                     budget: ScratchBudget::new(database_bytes),
-                    etcd,
+                    members,
                     uploaded: Some(uploaded),
                 };
                 test.run(permit).await

@@ -1,4 +1,6 @@
-//! The restore test: replays the newest chain into a temporary file, and compares it with a member at one revision.
+//! The restore test: replays the newest chain into a temporary file, and compares it with the members at one revision.
+
+mod hashes;
 
 use std::cell::Cell;
 use std::fs::File;
@@ -14,14 +16,14 @@ use druid_backup_core::point::Target;
 use druid_backup_core::replay::{Plan, Retained};
 use druid_backup_core::restorable::{BaseChoice, Loss, coverage_by_name};
 use druid_backup_core::verification::{
-    Cause, HashComparison, KeyDigest, ScratchBudget, ScratchFull, Verdict, compare_hash,
+    Cause, HashComparison, KeyDigest, MemberOutcome, ScratchBudget, ScratchFull, Tally, Verdict,
+    compare_hash,
 };
 use druid_common::files::read_at::FileAt;
 use druid_common::files::scratch::{Scratch, Volume};
 use druid_common::files::volume::VolumeSpace;
 use druid_common::units;
-use druid_etcd::compare::{hash_at, hash_timeout};
-use druid_etcd::{Client, Error, Keys, Kind, RangeOptions};
+use druid_etcd::{Client, Keys, RangeOptions};
 use druid_etcd_format::Revision;
 use druid_etcd_format::mvcc::KeyValue;
 use druid_store::location::Location;
@@ -32,6 +34,7 @@ use super::database::{self, Replayed, RestoreError};
 use super::progress::{BesideEtcd, ObservedFile, Observer, Progress};
 use super::source::RestoreSource;
 use crate::meter::{Channel, Meter};
+use hashes::{HashGroup, MemberHashes, outcome_of_failure};
 
 const REVISION_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_mins(5);
@@ -50,9 +53,17 @@ pub struct RestoreTest {
     /// The directory for unnamed temporary files.
     pub scratch: PathBuf,
     pub budget: ScratchBudget,
-    pub etcd: Client,
+    /// The members to compare, in order of preference. Two of them must agree, unless there is only one.
+    pub members: Vec<ComparedMember>,
     /// A revision that was uploaded before the store was listed.
     pub uploaded: Option<Revision>,
+}
+
+#[derive(Clone, Debug)]
+pub struct ComparedMember {
+    /// Identifies the member in messages.
+    pub name: String,
+    pub client: Client,
 }
 
 /// Ends a test that is not successful.
@@ -61,16 +72,6 @@ struct Stop(Verdict, String);
 impl Stop {
     fn unavailable(why: impl std::fmt::Display) -> Self {
         Self(Verdict::Inconclusive(Cause::Unavailable), why.to_string())
-    }
-
-    fn compacted(revision: Revision) -> Self {
-        Self(
-            Verdict::Inconclusive(Cause::Compacted),
-            format!(
-                "the backup restores, but revision {revision} was compacted before it could be compared; take a new \
-                 snapshot, and repeat the test"
-            ),
-        )
     }
 }
 
@@ -119,51 +120,86 @@ impl Run<'_> {
         self.details.revision = Some(revision.get());
         let admitted = self.test.budget.admit(self.free_bytes()?);
         admitted.map_err(|it| self.no_space(it))?;
-        // etcd may compact the revision while the restore runs.
-        let (hash, present) = self
-            .runtime
-            .block_on(member_hash(&self.test.etcd, revision))?;
-        // The test writes what a restore would, and in addition the history that the member has hashed.
-        let retained = hash.map_or(Retained::LiveKeys, |it| Retained::Hashed {
-            revision,
-            compacted: Revision::new(it.compact_revision).unwrap_or(Revision::FIRST),
-        });
-        let database = self.restore(retained)?;
-        let hash = hash.ok_or_else(|| Stop::compacted(revision))?;
+
+        let mut tally = Tally::new(revision, self.test.members.len());
+        let hashes = MemberHashes::collect(&self.test.members, revision, &mut tally);
+        let hashes = self.runtime.block_on(hashes);
+
+        if let Some(compacted) = hashes.history_start() {
+            // The test writes what a restore would, and in addition the history that the members have hashed.
+            let database = self.restore(Retained::Hashed {
+                revision,
+                compacted,
+            })?;
+            self.compare(database, revision, &hashes.groups, &mut tally)?;
+        } else if hashes.is_compacted {
+            // Nothing can be compared, but the test still shows whether the backup restores.
+            self.restore(Retained::LiveKeys)?;
+        }
+
+        let (verdict, message) = tally.conclude();
+        if verdict != Verdict::Verified {
+            return Err(Stop(verdict, message));
+        }
+        Ok(message + &self.lag(hashes.present - revision.get()))
+    }
+
+    /// Compares the restored database with each group, and records the outcome for its members.
+    fn compare(
+        &mut self,
+        database: FileAt<Scratch>,
+        revision: Revision,
+        groups: &[HashGroup<'_>],
+        tally: &mut Tally,
+    ) -> Result<(), Stop> {
+        let comparisons = groups
+            .iter()
+            .map(|group| self.compare_hash(&database, revision, group.hash))
+            .collect::<Result<Vec<_>, _>>()?;
+        // Reading a member's keys takes long, and needs no scratch space.
+        drop(database);
+
+        for (group, comparison) in groups.iter().zip(comparisons) {
+            let (method, outcome) = match comparison {
+                HashComparison::Equal => ("HashKV", MemberOutcome::Equal),
+                HashComparison::Different => ("HashKV", MemberOutcome::Different),
+                HashComparison::CompareKeys(restored) => (
+                    "Range",
+                    self.compare_keys(group.client, revision, restored)?,
+                ),
+                HashComparison::Compacted => ("HashKV", MemberOutcome::Compacted),
+            };
+
+            if matches!(outcome, MemberOutcome::Equal | MemberOutcome::Different) {
+                self.details.method = Some(method.to_owned());
+            }
+            for name in &group.names {
+                tally.record(name, outcome.clone());
+            }
+        }
+        Ok(())
+    }
+
+    fn compare_hash(
+        &self,
+        database: &FileAt<Scratch>,
+        revision: Revision,
+        hash: Hash,
+    ) -> Result<HashComparison, Stop> {
         let watchdog = Watchdog::new(self);
         watchdog.meter.start("hashing the database", None);
-        let comparison =
-            compare_hash(ObservedFile(&database, &watchdog), revision, hash).map_err(|error| {
-                if let Some(stop) = watchdog.stop.take() {
-                    stop
-                } else if matches!(error, CopyError::Read(_)) {
-                    Stop::unavailable(error)
-                } else {
-                    Stop(
-                        Verdict::NotRestorable,
-                        format!("the restored database is invalid: {error}"),
-                    )
-                }
-            })?;
-        drop((database, watchdog));
-        let (method, is_equal) = match comparison {
-            HashComparison::Equal => ("HashKV", true),
-            HashComparison::Different => ("HashKV", false),
-            HashComparison::CompareKeys(restored) => {
-                ("Range", restored == self.member_keys(revision)?)
+        compare_hash(ObservedFile(database, &watchdog), revision, hash).map_err(|error| {
+            if let Some(stop) = watchdog.stop.take() {
+                stop
+            } else if matches!(error, CopyError::Read(_)) {
+                Stop::unavailable(error)
+            } else {
+                Stop(
+                    Verdict::NotRestorable,
+                    format!("the restored database is invalid: {error}"),
+                )
             }
-            HashComparison::Compacted => return Err(Stop::compacted(revision)),
-        };
-        self.details.method = Some(method.to_owned());
-        if !is_equal {
-            let why =
-                format!("the restored backup differs from the cluster at revision {revision}");
-            return Err(Stop(Verdict::Mismatch, why));
-        }
-        Ok(format!(
-            "the restored backup equals the cluster at revision {revision}{}",
-            self.lag(present - revision.get())
-        ))
+        })
     }
 
     fn lag(&self, revisions: i64) -> String {
@@ -238,8 +274,13 @@ impl Run<'_> {
         })
     }
 
-    /// Reads all keys at `revision`.
-    fn member_keys(&self, revision: Revision) -> Result<KeyDigest, Stop> {
+    /// Reads all keys of a member at `revision`, and compares them with the `restored` keys.
+    fn compare_keys(
+        &self,
+        etcd: &Client,
+        revision: Revision,
+        restored: KeyDigest,
+    ) -> Result<MemberOutcome, Stop> {
         let (mut digest, mut from, mut limit) = (KeyDigest::default(), vec![0], MIN_PAGE_KEYS);
         loop {
             self.require_caller()?;
@@ -249,13 +290,10 @@ impl Run<'_> {
                 serializable: true,
                 ..RangeOptions::default()
             };
-            let read = self
-                .test
-                .etcd
-                .scan(Keys::Range(&from, &[0]), options, READ_TIMEOUT);
+            let read = etcd.scan(Keys::Range(&from, &[0]), options, READ_TIMEOUT);
             let page = match self.runtime.block_on(read) {
-                Err(error) if is_compacted(&error) => return Err(Stop::compacted(revision)),
-                page => page.map_err(Stop::unavailable)?,
+                Ok(page) => page,
+                Err(error) => return Ok(outcome_of_failure(&error)),
             };
             for kv in &page.kvs {
                 digest.add(&KeyValue {
@@ -268,7 +306,11 @@ impl Run<'_> {
                 });
             }
             let Some(last) = page.kvs.last().filter(|_| page.more) else {
-                return Ok(digest);
+                return Ok(if digest == restored {
+                    MemberOutcome::Equal
+                } else {
+                    MemberOutcome::Different
+                });
             };
             from = [last.key.as_slice(), &[0]].concat();
             let bytes: usize = page
@@ -340,35 +382,6 @@ impl Observer for Watchdog<'_> {
     }
 }
 
-/// Returns the member's HashKV at `revision`, or `None` if it has compacted that revision, and its present revision.
-async fn member_hash(etcd: &Client, revision: Revision) -> Result<(Option<Hash>, i64), Stop> {
-    let present = etcd
-        .revision(REVISION_TIMEOUT)
-        .await
-        .map_err(Stop::unavailable)?;
-    if present < revision.get() {
-        let why = format!(
-            "the backup reaches revision {revision}, but the cluster is only at revision {present}"
-        );
-        return Err(Stop(Verdict::Mismatch, why));
-    }
-    let status = etcd
-        .status(REVISION_TIMEOUT)
-        .await
-        .map_err(Stop::unavailable)?;
-    let timeout = hash_timeout(status.db_size);
-    match hash_at(etcd, revision.get(), present == revision.get(), timeout).await {
-        Err(error) if is_compacted(&error) => Ok((None, present)),
-        hash => hash
-            .map(|it| (Some(it), present))
-            .map_err(Stop::unavailable),
-    }
-}
-
-fn is_compacted(error: &Error) -> bool {
-    matches!(error.kind, Kind::Compacted(_))
-}
-
 #[cfg(test)]
 mod tests {
     use druid_backup_core::names::Prefix;
@@ -398,7 +411,7 @@ mod tests {
                     database: 0,
                     reserve,
                 },
-                etcd: Client::new("http://127.0.0.1:1".parse().unwrap(), None).unwrap(),
+                members: Vec::new(),
                 uploaded: None,
             };
             let mut run = Run {

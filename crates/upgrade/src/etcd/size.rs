@@ -5,7 +5,7 @@
 //! | Work | Limit |
 //! |---|---|
 //! | Hash comparison | One member at a time, from the database file if possible |
-//! | Hash for a restore test | Only the leader |
+//! | Hash for a restore test | One member at a time, until two agree |
 //! | `Snapshot` | It blocks no write. The verification reads the backup store, not etcd. |
 //! | Scratch file on the data volume | Flushed and freed in small steps |
 //! | `Range` over all keys | Small pages, each followed by a pause |

@@ -6,21 +6,21 @@ use std::time::Duration;
 use clap::ArgAction;
 use druid_api::VerificationResult;
 use druid_backup_core::listing::Listing;
-use druid_backup_core::verification::{Cause, ScratchBudget, Verdict};
+use druid_backup_core::verification::ScratchBudget;
 use druid_etcd::etcdctl::{self, LoginArgs, SettingsError};
 use druid_etcd::{self as etcd, Client, Endpoint, Tls, TlsError};
 use druid_store::location::Location;
 use thiserror::Error;
 
-use crate::restore::verification::RestoreTest;
+use crate::restore::verification::{ComparedMember, RestoreTest};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The cluster to compare the backup with.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ClusterArgs {
-    /// Run a restore test against this cluster instead. Comma-separated client URLs or unix sockets; the first available
-    /// member is used.
+    /// Run a restore test against this cluster instead. Comma-separated client URLs or unix sockets; with several, two
+    /// members must agree.
     #[arg(long, action = ArgAction::Set, value_delimiter = ',', value_parser = Endpoint::url_or_socket,
         value_name = "URL")]
     endpoints: Vec<Endpoint>,
@@ -68,28 +68,41 @@ impl ClusterArgs {
     }
 }
 
-/// Compares the backup with the first member that serves a linearizable read.
+/// Compares the backup with the members that `clients` reach.
 pub(super) async fn run(
     clients: Vec<Client>,
     location: Location,
     listing: Listing,
     scratch: PathBuf,
 ) -> VerificationResult {
-    let mut failures = Vec::new();
-    for etcd in clients {
-        if let Err(error) = etcd.revision(PROBE_TIMEOUT).await {
-            failures.push(error.to_string());
-            continue;
+    let clients = match sole_voter(&clients).await {
+        Some(client) => vec![client],
+        None => clients,
+    };
+    let members = clients.into_iter().map(|client| ComparedMember {
+        name: client.endpoint().to_string(),
+        client,
+    });
+
+    let test = RestoreTest {
+        location,
+        listing,
+        scratch,
+        budget: ScratchBudget::new(0),
+        members: members.collect(),
+        uploaded: None,
+    };
+    test.run(()).await
+}
+
+/// Returns the first client that lists the members, if it lists only one voter. The other endpoints then cannot provide a
+/// second member.
+async fn sole_voter(clients: &[Client]) -> Option<Client> {
+    for client in clients {
+        if let Ok(members) = client.member_list(PROBE_TIMEOUT).await {
+            let voters = members.iter().filter(|member| !member.learner).count();
+            return (voters == 1).then(|| client.clone());
         }
-        let test = RestoreTest {
-            location,
-            listing,
-            scratch,
-            budget: ScratchBudget::new(0),
-            etcd,
-            uploaded: None,
-        };
-        return test.run(()).await;
     }
-    Verdict::Inconclusive(Cause::Unavailable).because(failures.join("; "))
+    None
 }

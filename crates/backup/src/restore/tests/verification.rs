@@ -12,12 +12,12 @@ use druid_etcd::{Client, Keys};
 use druid_etcd_format::data_dir::InitialCluster;
 
 use super::super::data_dir::{RestoreOptions, restore};
-use super::super::verification::RestoreTest;
+use super::super::verification::{ComparedMember, RestoreTest};
 use super::etcd::{D, TIMEOUT, always, client};
 use super::*;
 use crate::snapshots::{self, Leadership, SnapshotterHandle};
 use crate::tests::options;
-use test_support::etcd::{Cluster, Release};
+use test_support::etcd::{Cluster, Release, alter_database};
 
 /// A member whose snapshots are taken on request.
 struct Backed {
@@ -105,6 +105,14 @@ impl Backed {
         self.etcd.compact(revision, true, D).await.unwrap();
     }
 
+    fn members(&self) -> Vec<ComparedMember> {
+        let members = self.cluster.nodes.iter().map(|node| ComparedMember {
+            name: node.name.clone(),
+            client: client(node),
+        });
+        members.collect()
+    }
+
     async fn prepare(&self) -> RestoreTest {
         let location = Location {
             store: Arc::new(Local::new(self.root.path().join("store"))),
@@ -117,7 +125,7 @@ impl Backed {
             location,
             scratch: self.root.path().to_owned(),
             budget: ScratchBudget::new(0),
-            etcd: self.etcd.clone(),
+            members: self.members(),
             uploaded,
         }
     }
@@ -262,6 +270,32 @@ async fn bad_snapshots_fail_until_a_full_snapshot_of_the_same_revision_replaces_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn diverged_member_neither_verifies_its_own_snapshot_nor_fails_a_good_one() {
+    let it = Backed::of(Cluster::start(&[Release::V3_5_27; 3])).await;
+    it.put("key", "original-value").await;
+    it.delta().await;
+    let source = &it.cluster.nodes[0];
+    alter_database(&source.data, "original-value");
+    // etcd hashes the latest write from a buffer, until a write follows its commit.
+    it.put("next", "").await;
+    it.delta().await;
+
+    let good = it.expect(Verdict::Verified, Some("HashKV")).await;
+    assert!(good.message.ends_with(&source.name), "{good:?}");
+
+    it.full().await;
+    let bad = it.expect(Verdict::Mismatch, Some("HashKV")).await;
+    assert!(bad.message.ends_with(&source.name), "{bad:?}");
+
+    let mut twice = it.prepare().await;
+    twice.members = vec![twice.members[0].clone(); 2];
+    assert_eq!(
+        Verdict::of(&twice.run(()).await),
+        Verdict::Inconclusive(Cause::Unavailable)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn test_without_a_comparison_is_inconclusive() {
     let mut it = Backed::start(Release::V3_5_27).await;
     it.put("key", "1").await;
@@ -319,6 +353,6 @@ async fn cluster_with_a_revision_bump_equals_its_own_backup_only() {
     new.compact_snapshots().await;
     new.expect(Verdict::Verified, Some("Range")).await;
     let mut foreign = new.prepare().await;
-    foreign.etcd = old.etcd.clone();
+    foreign.members = old.members();
     assert_eq!(Verdict::of(&foreign.run(()).await), Verdict::Mismatch);
 }
