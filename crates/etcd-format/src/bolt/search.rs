@@ -116,9 +116,8 @@ impl<T> RowSearch<T> {
             page.elements(&[], &mut |element| self.examine_element(&element))?;
         } else if id == position.root {
             // etcd has about a dozen buckets, so their tree has at most two levels.
-            let mut leaves = Vec::new();
-            page.children(&mut leaves)?;
-            position.last_of_tree = leaves.into_iter().fold(id, u64::max);
+            let leaves = page.children()?;
+            position.last_of_tree = leaves.iter().map(|leaf| leaf.id).fold(id, u64::max);
         }
         Ok(())
     }
