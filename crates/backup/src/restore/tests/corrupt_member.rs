@@ -109,7 +109,6 @@ fn base_that_lacks_revisions_is_used_if_no_other_chain_reaches_it() {
     let store = Fixture::new();
     store.full(&history, 10, 100).delta(&history, 11, 250, 200);
     store
-        .full(&history, 200, 200)
         .damaged(&history, 300, 300, Damage::LostRows)
         .delta(&history, 301, 400, 400);
 
@@ -206,12 +205,10 @@ fn collection_keeps_the_last_intact_chain_and_thins_out_the_corrupt_snapshots() 
 fn collection_keeps_the_newest_corrupt_snapshot_that_is_restorable() {
     let history = History::puts(700);
     let store = Fixture::new();
-    store.damaged(&history, 300, 300, Damage::LostRows).damaged(
-        &history,
-        400,
-        400,
-        Damage::LostRows,
-    );
+    store.full(&history, 200, 200);
+    for last in [300, 400] {
+        store.damaged(&history, last, last, Damage::LostRows);
+    }
     for last in [500, 600, 700] {
         store.damaged(&history, last, last, Damage::Record);
     }
