@@ -66,12 +66,15 @@ pub enum BoltDamage {
     /// A key that is not greater than the one before it.
     #[error("element {element} of page {page} is out of order")]
     KeyOrder { page: u64, element: u16 },
-    /// Like [`Self::KeyOrder`], in a bucket that is embedded in the page. bbolt does not check such a bucket.
-    #[error("element {element} of a bucket inside page {page} is out of order")]
-    InlineKeyOrder { page: u64, element: u16 },
+    /// Any corruption in the leaf of an inline bucket. bbolt does not check such a leaf.
+    #[error("a bucket that is embedded in page {page} is malformed")]
+    InlineBucket { page: u64 },
     /// A branch key is above a key of its child, or not above the keys of the previous child.
     #[error("element {element} of branch page {page} does not match the keys of its child page")]
     BranchKey { page: u64, element: u16 },
+    /// bbolt compares the bytes that happen to be at that position.
+    #[error("the key of element {element} lies outside of branch page {page}")]
+    BranchKeyBounds { page: u64, element: u16 },
     #[error("element {element} of page {page} is at the top level but is not a bucket")]
     NotABucket { page: u64, element: u16 },
     /// etcd never creates nested buckets.

@@ -4,7 +4,7 @@
 //! # Invariant
 //!
 //! A database without findings can be restored, and etcd starts on the result. A finding names the etcd versions that fail on
-//! the database as it is, and no others.
+//! the database as it is, and no others. For the few structures that bbolt reads without a check, it says that etcd may fail.
 //!
 //! The invariant holds because the scan reads what etcd reads when it starts: every page, as bbolt does to find the free pages,
 //! and every record of the buckets that etcd knows. The tests in `restore::tests::corruption` of `druid-backup` compare the findings with etcd 3.4 to 3.7.

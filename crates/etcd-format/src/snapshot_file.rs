@@ -29,9 +29,12 @@ pub struct SnapshotSummary {
 }
 
 impl SnapshotSummary {
-    /// Returns a finding on which the member that took the snapshot would fail after a restart, with its current minor version or
+    /// Returns a finding on which the member that took the snapshot can fail after a restart, with its current minor version or
     /// with the next.
     pub fn finding_preventing_upgrade(&self) -> Option<&Finding> {
+        if let Some(finding) = self.findings.possibly_preventing_start() {
+            return Some(finding);
+        }
         let Some(current) = self.cluster_version.filter(|it| MINORS.contains(it)) else {
             return self.findings.preventing_start(None);
         };

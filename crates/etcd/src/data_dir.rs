@@ -49,11 +49,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use druid_etcd_format::Revision;
-use druid_upgrade::etcd::version::Minor;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use thiserror::Error;
 
+pub use database::StartingEtcd;
 pub use rebuild::RebuildError;
 pub use single_member::SingleMemberError;
 
@@ -70,8 +70,7 @@ pub struct DataDir {
     exchanged: &'static str,
     /// etcd's `--wal-dir`, unless that is `member/wal`. Only builds use it.
     wal: Option<PathBuf>,
-    /// The version of the etcd that will start on the data, if it is known.
-    etcd_version: Option<Minor>,
+    starting: StartingEtcd,
 }
 
 /// Why an operation failed. The data directory is unchanged, except after [`Self::WalNotReplaced`].
@@ -161,7 +160,7 @@ impl DataDir {
             name: name.to_owned(),
             exchanged: "",
             wal: None,
-            etcd_version: None,
+            starting: StartingEtcd::default(),
             path,
         };
         Ok(if dir.is_mount_point() {

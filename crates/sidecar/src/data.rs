@@ -14,7 +14,7 @@ use std::{fs, io};
 use druid_common::clock;
 use druid_etcd::data_dir::inspect::{MembershipHistory, RaftStateError};
 use druid_etcd::data_dir::volume::volume;
-use druid_etcd::data_dir::{DataDir, DataDirError, RebuildError, SingleMemberError};
+use druid_etcd::data_dir::{DataDir, DataDirError, RebuildError, SingleMemberError, StartingEtcd};
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_etcd_format::data_dir::summary::DataSummary;
@@ -60,8 +60,8 @@ pub(crate) enum DataError {
 pub(crate) struct DataVolume {
     dir: DataDir,
     namespace: Option<String>,
-    /// The version of the etcd that last requested a start.
-    etcd_version: watch::Sender<Option<Minor>>,
+    /// The etcd that last requested a start.
+    starting: watch::Sender<StartingEtcd>,
 }
 
 impl DataVolume {
@@ -70,23 +70,27 @@ impl DataVolume {
         Self {
             dir,
             namespace,
-            etcd_version: watch::Sender::new(None),
+            starting: watch::Sender::default(),
         }
     }
 
     /// Makes every later check judge the data for this version of etcd.
     pub(crate) fn set_etcd_version(&self, version: Option<Minor>) {
-        self.etcd_version.send_replace(version);
+        self.starting
+            .send_modify(|starting| starting.version = version);
+    }
+
+    /// Records whether etcd has failed to start on the data that the validation had accepted.
+    pub(crate) fn set_start_failed(&self, has_failed: bool) {
+        self.starting
+            .send_modify(|starting| starting.has_failed = has_failed);
     }
 
     async fn run<T: Send + 'static, E: Into<DataError>>(
         &self,
         work: impl FnOnce(&DataDir) -> Result<T, E> + Send + 'static,
     ) -> Result<T, DataError> {
-        let dir = self
-            .dir
-            .clone()
-            .for_etcd_version(*self.etcd_version.borrow());
+        let dir = self.dir.clone().for_start_of(*self.starting.borrow());
         blocking(move || work(&dir).map_err(Into::into)).await
     }
 

@@ -85,8 +85,11 @@ impl Initialization {
 
     /// Starts an initialization unless one is in progress.
     pub(crate) fn start(&self, request: StartRequest) {
-        if self.status.send_replace(Status::Progress) == Status::Progress {
-            return;
+        match self.status.send_replace(Status::Progress) {
+            Status::Progress => return,
+            // `on_etcd_started` has not reset the success.
+            Status::Successful => self.initializer.data.set_start_failed(true),
+            Status::New | Status::Failed => {}
         }
 
         let initializer = Arc::clone(&self.initializer);
@@ -98,6 +101,7 @@ impl Initialization {
 
     /// Resets a success once etcd has started with it, because every start of etcd requires its own initialization.
     pub(crate) fn on_etcd_started(&self) {
+        self.initializer.data.set_start_failed(false);
         self.status.send_if_modified(|status| {
             let was_successful = *status == Status::Successful;
             if was_successful {

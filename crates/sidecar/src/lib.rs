@@ -164,6 +164,10 @@ async fn initialize_once(args: &InitializeArgs) -> Result<bool, ServerError> {
         "sanity" => ValidationMode::Sanity,
         _ => ValidationMode::Full,
     };
+
+    // This command cannot see whether etcd starts. Only a start after an unclean shutdown can follow a failed attempt.
+    let data = &prepared.initialization.initializer().data;
+    data.set_start_failed(mode == ValidationMode::Full);
     prepared.initialization.start(StartRequest {
         mode,
         version: None,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use thiserror::Error;
 
-use super::tree::{BranchKey, Element, Page};
+use super::tree::{BranchKey, Element, Page, inline_elements};
 use super::{BoltDamage, FORMAT, HEADER, IS_BUCKET, LEAF, MAGIC, META, fnv1a, u32_at, u64_at};
 
 /// Random access to a file or a buffer.
@@ -197,7 +197,7 @@ impl<S: ReadAt> Reader<S> {
         (self.claimed.count + metas).saturating_mul(self.meta.page_size as u64)
     }
 
-    /// Returns the first [`BoltDamage::BranchKey`] in the pages visited so far. It fails no walk, because a walk does not
+    /// Returns the first wrong branch key in the pages visited so far. It fails no walk, because a walk does not
     /// search by key and still yields every row.
     pub fn wrong_branch_key(&self) -> Option<&BoltDamage> {
         self.wrong_branch_key.as_ref()
@@ -214,7 +214,7 @@ impl<S: ReadAt> Reader<S> {
         };
         let (body, again) = (found.body, found.visited);
         found.visited = true;
-        let mut row = |element: Element<'_>| {
+        let row = |element: Element<'_>| {
             if element.flags & IS_BUCKET != 0 {
                 return Err(WalkError::Damage(BoltDamage::NestedBucket {
                     page: element.page,
@@ -234,13 +234,7 @@ impl<S: ReadAt> Reader<S> {
                 let bytes = filled(&mut self.buffer, length);
                 let read = self.source.read_at(at, bytes);
                 read.map_err(WalkError::Read)?;
-                let leaf = Page::new(bytes, page, at)?.expect_leaf()?;
-                match leaf.elements(&[], &mut row) {
-                    Err(WalkError::Damage(BoltDamage::KeyOrder { page, element })) => {
-                        Err(BoltDamage::InlineKeyOrder { page, element }.into())
-                    }
-                    visited => visited.map(drop),
-                }
+                inline_elements(bytes, page, at, row)
             }
             Body::Tree { root } if again => {
                 // The first visit has already claimed these pages. A new bitmap still detects cycles.
@@ -342,7 +336,7 @@ impl<S: ReadAt> Reader<S> {
 
         while let Some((id, bound)) = todo.pop() {
             let page = self.page(id)?;
-            let wrong_bound = bound.filter(|bound| !is_lower_bound(bound.bytes(), &last, &page));
+            let wrong_bound = bound.and_then(|bound| bound.check(&last, &page).err());
 
             if page.flags == LEAF {
                 if let Some(key) = page.elements(&last, &mut visit)? {
@@ -358,8 +352,8 @@ impl<S: ReadAt> Reader<S> {
                 todo.extend(first_on_top.map(|child| (child.id, Some(child.bound))));
             }
 
-            if let Some(bound) = wrong_bound {
-                self.wrong_branch_key.get_or_insert(bound.mismatch());
+            if let Some(damage) = wrong_bound {
+                self.wrong_branch_key.get_or_insert(damage);
             }
         }
         Ok(())
@@ -396,13 +390,6 @@ impl<S: ReadAt> Reader<S> {
             }
         }
     }
-}
-
-/// Returns whether a branch key separates its `child` from the keys that were visited before, which end at `previous_key`.
-/// bbolt checks the same when it opens a database. The branch key need not equal the child's first key.
-fn is_lower_bound(branch_key: &[u8], previous_key: &[u8], child: &Page<'_>) -> bool {
-    let follows_previous_key = previous_key.is_empty() || branch_key > previous_key;
-    follows_previous_key && child.first_key().is_none_or(|first| branch_key <= first)
 }
 
 enum LastElement {

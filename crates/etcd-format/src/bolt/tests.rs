@@ -171,7 +171,6 @@ fn corruption_is_reported_with_its_page() {
     let looped = branch(3, &[(b"a", 3)]);
     let unordered = leaf(4, 0, &[(b"b", b""), (b"a", b"")]);
     let overlapping = leaf(5, 0, &[(b"b", b"")]);
-    let unordered_branch = branch(3, &[(b"c", 4), (b"a", 5)]);
     let not_bucket = leaf(2, 0, &[(b"big", &bucket(3))]);
     let short_bucket = leaf(2, IS_BUCKET, &[(b"big", &bucket(3)[..12])]);
     let inline_branch = [bucket(0).to_vec(), branch(0, &[(b"a", 5)])].concat();
@@ -243,13 +242,6 @@ fn corruption_is_reported_with_its_page() {
             },
         ),
         (
-            with(3, 16, &huge),
-            BoltDamage::ElementBounds {
-                page: 3,
-                element: 0,
-            },
-        ),
-        (
             with_page(4, unordered),
             BoltDamage::KeyOrder {
                 page: 4,
@@ -261,13 +253,6 @@ fn corruption_is_reported_with_its_page() {
             BoltDamage::KeyOrder {
                 page: 5,
                 element: 0,
-            },
-        ),
-        (
-            with_page(3, unordered_branch),
-            BoltDamage::KeyOrder {
-                page: 3,
-                element: 1,
             },
         ),
         (
@@ -286,9 +271,12 @@ fn corruption_is_reported_with_its_page() {
         ),
         (
             with_page(2, inline_branch),
-            BoltDamage::PageKind { page: 2, flags: 1 },
+            BoltDamage::InlineBucket { page: 2 },
         ),
-        (with_page(2, cut_inline), BoltDamage::PageLength { page: 2 }),
+        (
+            with_page(2, cut_inline),
+            BoltDamage::InlineBucket { page: 2 },
+        ),
         (
             with_page(4, nested),
             BoltDamage::NestedBucket {
@@ -435,5 +423,23 @@ proptest! {
             bytes[page * PAGE + at] = byte;
         }
         let _ = rows(&bytes);
+    }
+}
+
+#[test]
+fn wrong_branch_key_is_reported_and_hides_no_row() {
+    let (page, element) = (3, 0);
+    let unordered = with_page(3, branch(3, &[(b"c", 4), (b"a", 5)]));
+    let outside = with(3, 16, &[0xff; 4]);
+
+    for (bytes, expected) in [
+        (unordered, BoltDamage::BranchKey { page, element }),
+        (outside, BoltDamage::BranchKeyBounds { page, element }),
+    ] {
+        let mut reader = Reader::open::<()>(bytes.as_slice()).unwrap();
+        reader.rows(b"big", |_| Ok::<(), ()>(())).unwrap();
+
+        assert_eq!(reader.wrong_branch_key(), Some(&expected));
+        assert_eq!(rows(&bytes).unwrap().len(), 4);
     }
 }

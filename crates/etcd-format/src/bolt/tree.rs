@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::{BRANCH, BoltDamage, ELEMENT, HEADER, LEAF, u16_at, u32_at, u64_at};
+use super::{BRANCH, BoltDamage, ELEMENT, HEADER, IS_BUCKET, LEAF, u16_at, u32_at, u64_at};
 
 /// A branch or leaf page. For an inline leaf, `id` is the page that contains it.
 pub(super) struct Page<'a> {
@@ -46,17 +46,6 @@ impl<'a> Page<'a> {
         })
     }
 
-    pub(super) fn expect_leaf(self) -> Result<Self, BoltDamage> {
-        if self.flags == LEAF {
-            Ok(self)
-        } else {
-            Err(BoltDamage::PageKind {
-                page: self.id,
-                flags: self.flags,
-            })
-        }
-    }
-
     fn element_at(number: u16) -> usize {
         HEADER + usize::from(number) * ELEMENT
     }
@@ -66,10 +55,14 @@ impl<'a> Page<'a> {
         Self::element_at(number)
             .checked_add(distance)
             .and_then(|start| self.bytes.get(start..start.checked_add(length)?))
-            .ok_or(BoltDamage::ElementBounds {
-                page: self.id,
-                element: number,
-            })
+            .ok_or_else(|| self.out_of_bounds(number))
+    }
+
+    fn out_of_bounds(&self, number: u16) -> BoltDamage {
+        BoltDamage::ElementBounds {
+            page: self.id,
+            element: number,
+        }
     }
 
     fn number(&self, number: u16, field: usize) -> Result<usize, BoltDamage> {
@@ -78,7 +71,7 @@ impl<'a> Page<'a> {
     }
 
     /// Returns the first key of a branch or a leaf, unless that key is missing or outside of the page.
-    pub(super) fn first_key(&self) -> Option<&'a [u8]> {
+    fn first_key(&self) -> Option<&'a [u8]> {
         if self.count == 0 {
             return None;
         }
@@ -98,42 +91,47 @@ impl<'a> Page<'a> {
     }
 
     /// Visits the elements and returns the last key. `before` is the key that precedes this page, or empty.
-    ///
-    /// A wrong order is reported after all elements were visited, because etcd reads the rows of an inline bucket in any order.
     pub(super) fn elements<E: From<BoltDamage>>(
         &self,
         before: &[u8],
         visit: &mut impl FnMut(Element<'a>) -> Result<(), E>,
     ) -> Result<Option<&'a [u8]>, E> {
         let mut last: Option<&[u8]> = None;
-        let mut out_of_order = None;
         for number in 0..self.count {
-            let flags = u32_at(self.slice(number, 0, 4)?, 0).unwrap_or(0);
-            let position = self.number(number, 4)?;
-            let key_length = self.number(number, 8)?;
-            let value_length = self.number(number, 12)?;
-            let key = self.slice(number, position, key_length)?;
-            let distance = position.saturating_add(key_length);
-            let value = self.slice(number, distance, value_length)?;
-            // bbolt has no empty keys, so the first key is also greater than an empty `before`.
-            if key <= last.unwrap_or(before) {
-                out_of_order.get_or_insert(number);
+            let (element, value_length) = self.element(number)?;
+            if element.value.len() < value_length {
+                return Err(self.out_of_bounds(number).into());
             }
-            last = Some(key);
-            visit(Element {
-                page: self.id,
-                number,
-                flags,
-                key,
-                value,
-                value_at: self.at + (Self::element_at(number) + distance) as u64,
-            })?;
-        }
 
-        match out_of_order {
-            Some(number) => Err(self.out_of_order(number).into()),
-            None => Ok(last),
+            // bbolt has no empty keys, so the first key is also greater than an empty `before`.
+            if element.key <= last.unwrap_or(before) {
+                return Err(self.out_of_order(number).into());
+            }
+            last = Some(element.key);
+            visit(element)?;
         }
+        Ok(last)
+    }
+
+    /// Returns a leaf element, whose value ends with the page at the latest, and the value's length according to the element.
+    fn element(&self, number: u16) -> Result<(Element<'a>, usize), BoltDamage> {
+        let flags = u32_at(self.slice(number, 0, 4)?, 0).unwrap_or(0);
+        let position = self.number(number, 4)?;
+        let key_length = self.number(number, 8)?;
+        let value_length = self.number(number, 12)?;
+
+        let key = self.slice(number, position, key_length)?;
+        let value_start = Self::element_at(number) + position + key_length;
+        let rest = self.bytes.get(value_start..).unwrap_or_default();
+        let element = Element {
+            page: self.id,
+            number,
+            flags,
+            key,
+            value: rest.get(..value_length).unwrap_or(rest),
+            value_at: self.at + value_start as u64,
+        };
+        Ok((element, value_length))
     }
 
     /// Returns the children of a branch, in key order.
@@ -144,24 +142,17 @@ impl<'a> Page<'a> {
 
         let branch: Rc<[u8]> = self.bytes.into();
         let mut children = Vec::with_capacity(usize::from(self.count));
-        let mut last: Option<&[u8]> = None;
         for number in 0..self.count {
             let position = self.number(number, 0)?;
             let key_length = self.number(number, 4)?;
-            let key = self.slice(number, position, key_length)?;
-            if last.is_some_and(|last| key <= last) {
-                return Err(self.out_of_order(number));
-            }
-            last = Some(key);
-
-            let key_start = Self::element_at(number) + position;
+            let key_start = Self::element_at(number).saturating_add(position);
             children.push(Child {
                 id: u64_at(self.slice(number, 8, 8)?, 0).unwrap_or(0),
                 bound: BranchKey {
                     page: self.id,
                     element: number,
                     branch: Rc::clone(&branch),
-                    range: key_start..key_start + key_length,
+                    range: key_start..key_start.saturating_add(key_length),
                 },
             });
         }
@@ -185,14 +176,60 @@ pub(super) struct BranchKey {
 }
 
 impl BranchKey {
-    pub(super) fn bytes(&self) -> &[u8] {
-        self.branch.get(self.range.clone()).unwrap_or_default()
-    }
+    /// Checks that the key separates its `child` from the keys that were visited before, which end at `previous_key`. bbolt
+    /// checks the same when it opens a database. The key need not equal the child's first key.
+    pub(super) fn check(&self, previous_key: &[u8], child: &Page<'_>) -> Result<(), BoltDamage> {
+        let Self { page, element, .. } = *self;
+        let key = self.branch.get(self.range.clone());
+        let key = key.ok_or(BoltDamage::BranchKeyBounds { page, element })?;
 
-    pub(super) fn mismatch(&self) -> BoltDamage {
-        BoltDamage::BranchKey {
-            page: self.page,
-            element: self.element,
+        let follows_previous_key = previous_key.is_empty() || key > previous_key;
+        let precedes_child = child.first_key().is_none_or(|first| key <= first);
+        if follows_previous_key && precedes_child {
+            Ok(())
+        } else {
+            Err(BoltDamage::BranchKey { page, element })
         }
     }
+}
+
+/// Visits the rows of an inline bucket that is embedded in page `id`, at the file offset `at`.
+///
+/// bbolt does not check an inline leaf, so etcd can run on a malformed one. The rows that can be located are therefore visited
+/// before the corruption is reported.
+pub(super) fn inline_elements<'a, E: From<BoltDamage>>(
+    bytes: &'a [u8],
+    id: u64,
+    at: u64,
+    mut visit: impl FnMut(Element<'a>) -> Result<(), E>,
+) -> Result<(), E> {
+    let leaf = Page {
+        bytes,
+        id,
+        at,
+        flags: u16_at(bytes, 8).unwrap_or(0),
+        count: u16_at(bytes, 10).unwrap_or(0),
+    };
+
+    let mut is_malformed = leaf.flags != LEAF || bytes.len() < HEADER;
+    let mut last_key: &[u8] = &[];
+    for number in 0..leaf.count {
+        let Ok((element, value_length)) = leaf.element(number) else {
+            is_malformed = true;
+            continue;
+        };
+
+        // bbolt returns no value for a bucket.
+        let is_bucket = element.flags & IS_BUCKET != 0;
+        is_malformed |= is_bucket || element.value.len() < value_length || element.key <= last_key;
+        last_key = element.key;
+        if !is_bucket {
+            visit(element)?;
+        }
+    }
+
+    if is_malformed {
+        return Err(BoltDamage::InlineBucket { page: id }.into());
+    }
+    Ok(())
 }

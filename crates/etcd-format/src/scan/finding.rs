@@ -93,6 +93,8 @@ pub(super) enum Versions {
     Before(Minor),
     Since(Minor),
     All,
+    /// It depends on the bytes that etcd happens to read instead, so only a start shows whether etcd fails.
+    Unpredictable,
 }
 
 pub(super) const V3_5: Minor = Minor::new(3, 5);
@@ -102,7 +104,7 @@ pub(super) const V3_7: Minor = Minor::new(3, 7);
 impl Versions {
     fn contains(self, version: Minor) -> bool {
         match self {
-            Self::None => false,
+            Self::None | Self::Unpredictable => false,
             Self::Before(end) => version < end,
             Self::Since(start) => version >= start,
             Self::All => true,
@@ -126,11 +128,17 @@ impl Finding {
 
     /// `bucket` is the bucket that was being read, if any.
     ///
-    /// bbolt checks the pages of every tree when it opens a database. It does not check that an element lies inside its page, and
-    /// then reads other data, or reuses pages that are in use. Such corruption counts as a failure too, even if etcd starts.
+    /// bbolt checks the pages and the order of every tree when it opens a database. A leaf element that lies outside of its page
+    /// counts as a failure too, although bbolt does not check that: etcd would serve other data, or reuse pages that are in use.
     pub(super) fn in_pages(bucket: Option<&[u8]>, damage: BoltDamage) -> Self {
-        let is_branch_key = matches!(damage, BoltDamage::BranchKey { .. });
-        let is_unchecked_order = matches!(damage, BoltDamage::InlineKeyOrder { .. });
+        let is_branch_key = matches!(
+            damage,
+            BoltDamage::BranchKey { .. } | BoltDamage::BranchKeyBounds { .. }
+        );
+        let is_unchecked = matches!(
+            damage,
+            BoltDamage::InlineBucket { .. } | BoltDamage::BranchKeyBounds { .. }
+        );
         let is_discarded = matches!(bucket, Some(bucket::MEMBERS | bucket::MEMBERS_REMOVED));
 
         // A restore builds new trees, and has its own members.
@@ -139,8 +147,8 @@ impl Finding {
         } else {
             RestoreImpact::Impossible
         };
-        let fails = if is_unchecked_order {
-            Versions::None
+        let fails = if is_unchecked {
+            Versions::Unpredictable
         } else {
             Versions::All
         };
@@ -223,6 +231,12 @@ impl Findings {
     /// Returns a finding on which etcd fails. See [`Finding::prevents_start`].
     pub fn preventing_start(&self, version: Option<Minor>) -> Option<&Finding> {
         self.iter().find(|finding| finding.prevents_start(version))
+    }
+
+    /// Returns a finding on which etcd may or may not fail. It explains a start that has failed.
+    pub fn possibly_preventing_start(&self) -> Option<&Finding> {
+        self.iter()
+            .find(|finding| finding.fails == Versions::Unpredictable)
     }
 
     /// Returns whether a restore from the database would lack data.

@@ -1,7 +1,8 @@
 //! Reads the database of a data directory.
 //!
 //! Data that counts as corrupt is replaced, and a single member then loses the writes that no backup has. A finding of the
-//! [scan](druid_etcd_format::scan) therefore counts only if the etcd that is about to start fails on it.
+//! [scan](druid_etcd_format::scan) therefore counts only if the etcd that is about to start fails on it. If the
+//! scan cannot predict that, etcd gets one attempt.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -30,19 +31,24 @@ pub(super) enum Depth {
     Whole,
 }
 
+/// The etcd that will start on the data. It determines which corruption the data may have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StartingEtcd {
+    /// `None` if the version is unknown.
+    pub version: Option<Minor>,
+    /// Whether the previous attempt has ended before etcd responded.
+    pub has_failed: bool,
+}
+
 impl DataDir {
-    /// Sets the version of the etcd that will start on the data. It determines which corruption the data may have.
     #[must_use]
-    pub fn for_etcd_version(self, etcd_version: Option<Minor>) -> Self {
-        Self {
-            etcd_version,
-            ..self
-        }
+    pub fn for_start_of(self, starting: StartingEtcd) -> Self {
+        Self { starting, ..self }
     }
 
     /// etcd-wrapper does not report the version of its etcd, which is the cluster version except during an upgrade.
     pub(super) fn version_to_start(&self, database: &Database) -> Option<Minor> {
-        self.etcd_version.or(database.cluster_version)
+        self.starting.version.or(database.cluster_version)
     }
 
     /// Returns `None` if the file is missing or empty.
@@ -65,7 +71,12 @@ impl DataDir {
         let scanned = scanned.map_err(DataDirError::io(path))?;
 
         let version = self.version_to_start(&scanned.database);
-        match scanned.findings.preventing_start(version) {
+        let mut blocker = scanned.findings.preventing_start(version);
+        if self.starting.has_failed {
+            blocker = blocker.or(scanned.findings.possibly_preventing_start());
+        }
+
+        match blocker {
             Some(finding) => Err(ReadFailure::Broken(format!("database: {finding}"))),
             None => Ok(Some(scanned.database)),
         }

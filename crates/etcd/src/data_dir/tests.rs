@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use druid_etcd_format::data_dir::wal::restore_wal;
 use druid_etcd_format::data_dir::{Identity, InitialCluster};
 use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe, VolumeOwner};
+use druid_upgrade::etcd::version::Minor;
 use jiff::Timestamp;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -492,7 +493,7 @@ fn inspection_classifies_the_directory() {
         panic!();
     };
     assert!(
-        why.ends_with("the WAL ends at index 1: the WAL is truncated or belongs to another member"),
+        why.contains("the WAL ends at index 1: a power loss"),
         "{why}"
     );
     assert_eq!(deep, OnDemand::Broken(why));
@@ -591,7 +592,10 @@ fn oversized_wal_length_is_corruption_only_for_3_4() {
             [restore_wal(&identity()), length.to_le_bytes().to_vec()].concat(),
         )
         .unwrap();
-        let dir = dir.clone().for_etcd_version(Some(Minor::new(3, minor)));
+        let dir = dir.clone().for_start_of(StartingEtcd {
+            version: Some(Minor::new(3, minor)),
+            has_failed: false,
+        });
 
         let data = dir.inspect(&[Probe::Deep]).unwrap().data;
         assert_eq!(
@@ -622,4 +626,27 @@ fn an_interrupted_swap_is_finished_through_a_symbolic_link() {
     symlink("data", &link).unwrap();
     DataDir::new(&link).unwrap().finish_swap(now()).unwrap();
     assert!(link.join("member").is_dir());
+}
+
+#[test]
+fn malformed_inline_bucket_is_corruption_only_after_a_failed_start() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = dir_in(&temp);
+    fs::create_dir_all(snap_dir(&dir.path)).unwrap();
+
+    let mut database = DATABASE.to_vec();
+    let flags = test_support::damage::Layout::of(DATABASE).bucket(b"meta")[0].offset + 9;
+    database[flags] = 1;
+    fs::write(database_of(&dir.path), database).unwrap();
+
+    for has_failed in [false, true] {
+        let dir = dir.clone().for_start_of(StartingEtcd {
+            version: None,
+            has_failed,
+        });
+        assert_eq!(
+            dir.read_database(database::Depth::Whole).is_err(),
+            has_failed
+        );
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! - A snapshot that `druid verify` passes, or that a restore tolerates, must restore, and etcd must start on the result.
 //! - Data that the validation before a start condemns must fail in etcd.
-//! - etcd must start on data that the validation keeps, unless the change is one that no scan can find.
+//! - etcd must start on data that the validation keeps even after a failed start, unless the change is one that no scan can find.
 //!
 //! `CORRUPTION_SEED` selects the first seed of the slow test, and `CORRUPTION_MINUTES` its duration.
 
@@ -11,7 +11,7 @@ mod member;
 
 use std::time::{Duration, Instant};
 
-use druid_etcd::data_dir::DataDir;
+use druid_etcd::data_dir::{DataDir, StartingEtcd};
 use druid_etcd_format::scan::{Defect, scan};
 use druid_sidecar_core::initialize::Probe;
 use rand::SeedableRng as _;
@@ -66,7 +66,7 @@ fn run(seed: u64, max_faults: usize) -> Vec<String> {
     let mut disagreements = Vec::new();
     let mut condemned = 0;
     for fault in faults.iter().take(max_faults) {
-        let corruption = validate(&mut member, fault);
+        let corruption = validate(&mut member, fault, false);
         condemned += usize::from(corruption.is_some());
 
         let checks = [
@@ -89,10 +89,15 @@ fn run(seed: u64, max_faults: usize) -> Vec<String> {
 }
 
 /// Returns the corruption that the full validation finds.
-fn validate(member: &mut Member, fault: &Fault) -> Option<String> {
+fn validate(member: &mut Member, fault: &Fault, has_failed: bool) -> Option<String> {
+    let starting = StartingEtcd {
+        version: Some(member.version()),
+        has_failed,
+    };
     let dir = DataDir::new(member.install(fault))
         .unwrap()
-        .for_etcd_version(Some(member.version()));
+        .for_start_of(starting);
+
     let data = dir.inspect(&[Probe::Log, Probe::Deep]).unwrap().data;
     data.corruption().map(str::to_owned)
 }
@@ -107,7 +112,9 @@ fn check_start(
         .findings;
 
     let Some(why) = corruption else {
-        if fault.may_change_identity() || member.starts(START_TIMEOUT) {
+        let is_condemned_after_a_failure = validate(member, fault, true).is_some();
+        let is_undetectable = findings.is_empty() && fault.may_change_identity();
+        if is_condemned_after_a_failure || is_undetectable || member.starts(START_TIMEOUT) {
             return Ok(());
         }
         return Err(format!(
