@@ -4,7 +4,7 @@
 //! # Invariant
 //!
 //! A database without findings can be restored, and etcd starts on the result. A finding names the etcd versions that fail on
-//! the database as it is, and no others. For the few structures that bbolt reads without a check, it says that etcd may fail.
+//! the database as it is, and no others. Where that is unpredictable, the finding says that etcd may fail.
 //!
 //! The invariant holds because the scan reads what etcd reads when it starts: every page, as bbolt does to find the free pages,
 //! and every record of the buckets that etcd knows. The tests in `restore::tests::corruption` of `druid-backup` compare the findings with etcd 3.4 to 3.7.
@@ -145,8 +145,10 @@ impl<S: ReadAt> Scanner<S> {
             self.findings.add(Finding::not_etcd());
         }
         self.findings.extend(self.records.check_versions());
-        if let Some(damage) = self.reader.wrong_branch_key() {
-            self.findings.add(Finding::in_pages(None, damage.clone()));
+        self.findings.extend(self.records.check_member_records());
+        if let Some(damage) = self.reader.tolerated_damage() {
+            self.findings
+                .add(Finding::tolerated_by_walk(damage.clone()));
         }
 
         // A compaction can remove the last row if it is a deletion, but the revision does not decrease.

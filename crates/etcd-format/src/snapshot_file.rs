@@ -32,17 +32,14 @@ impl SnapshotSummary {
     /// Returns a finding on which the member that took the snapshot can fail after a restart, with its current minor version or
     /// with the next.
     pub fn finding_preventing_upgrade(&self) -> Option<&Finding> {
-        if let Some(finding) = self.findings.possibly_preventing_start() {
-            return Some(finding);
-        }
         let Some(current) = self.cluster_version.filter(|it| MINORS.contains(it)) else {
-            return self.findings.preventing_start(None);
+            return self.findings.possibly_preventing_start(None);
         };
 
         let current_and_next = MINORS.iter().filter(|minor| **minor >= current).take(2);
         current_and_next
             .copied()
-            .find_map(|minor| self.findings.preventing_start(Some(minor)))
+            .find_map(|minor| self.findings.possibly_preventing_start(Some(minor)))
     }
 
     /// Returns the size without the digest, which etcd reports as `dbSize`.

@@ -131,7 +131,7 @@ pub struct Reader<S> {
     buckets: Vec<Bucket>,
     claimed: Pages,
     buffer: Vec<u8>,
-    wrong_branch_key: Option<BoltDamage>,
+    tolerated_damage: Option<BoltDamage>,
 }
 
 #[derive(Clone, Debug)]
@@ -171,7 +171,7 @@ impl<S: ReadAt> Reader<S> {
             buckets: Vec::new(),
             claimed: Pages::new(meta.pages),
             buffer: Vec::new(),
-            wrong_branch_key: None,
+            tolerated_damage: None,
         };
         reader.buckets = reader.read_buckets()?;
         Ok(reader)
@@ -197,10 +197,10 @@ impl<S: ReadAt> Reader<S> {
         (self.claimed.count + metas).saturating_mul(self.meta.page_size as u64)
     }
 
-    /// Returns the first wrong branch key in the pages visited so far. It fails no walk, because a walk does not
-    /// search by key and still yields every row.
-    pub fn wrong_branch_key(&self) -> Option<&BoltDamage> {
-        self.wrong_branch_key.as_ref()
+    /// Returns the first corruption in the pages visited so far that hides no row, and therefore fails no walk: a wrong branch
+    /// key, or a last page that claims to extend past the end.
+    pub fn tolerated_damage(&self) -> Option<&BoltDamage> {
+        self.tolerated_damage.as_ref()
     }
 
     /// Visits the rows of a bucket in key order. A missing bucket is treated as empty.
@@ -353,7 +353,7 @@ impl<S: ReadAt> Reader<S> {
             }
 
             if let Some(damage) = wrong_bound {
-                self.wrong_branch_key.get_or_insert(damage);
+                self.tolerated_damage.get_or_insert(damage);
             }
         }
         Ok(())
@@ -367,15 +367,23 @@ impl<S: ReadAt> Reader<S> {
         let at = id * size as u64;
         let read = self.source.read_at(at, filled(&mut self.buffer, size));
         read.map_err(WalkError::Read)?;
-        let overflow = u32_at(&self.buffer, 12).unwrap_or(u32::MAX);
-        let whole = (overflow as usize)
-            .checked_add(1)
-            .and_then(|count| count.checked_mul(size))
-            .filter(|whole| u64::from(overflow) < pages - id && *whole <= LARGEST_PAGE);
-        let whole = whole.ok_or(too_long)?;
-        for more in 1..=u64::from(overflow) {
+        let mut overflow = u64::from(u32_at(&self.buffer, 12).unwrap_or(u32::MAX));
+
+        // bbolt does not check the end of a page. The page overlaps another one unless only free pages follow it.
+        let following_pages = pages - id - 1;
+        let is_past_end = overflow > following_pages;
+        for more in 1..=overflow.min(following_pages) {
             self.claimed.claim(id + more)?;
         }
+        if is_past_end {
+            self.tolerated_damage.get_or_insert(too_long.clone());
+            overflow = following_pages.min((MAX_GUESSED_PAGE / size) as u64);
+        }
+
+        let whole = usize::try_from((overflow + 1) * size as u64).ok();
+        let whole = whole
+            .filter(|whole| *whole <= LARGEST_PAGE)
+            .ok_or(too_long)?;
         let bytes = filled(&mut self.buffer, whole);
         if let Some(rest) = bytes.get_mut(size..).filter(|it| !it.is_empty()) {
             let read = self.source.read_at(at + size as u64, rest);
@@ -399,6 +407,9 @@ enum LastElement {
 
 /// This exceeds the largest raft message, and so any row. A larger page is corrupt and is not allocated.
 const LARGEST_PAGE: usize = 1 << 30;
+
+/// How much is read of a page whose length is corrupt.
+const MAX_GUESSED_PAGE: usize = 4 << 20;
 
 /// Returns the first `length` bytes of `buffer`, growing the buffer if necessary.
 fn filled(buffer: &mut Vec<u8>, length: usize) -> &mut [u8] {

@@ -214,9 +214,8 @@ fn corruption_is_reported_with_its_page() {
             with(4, 10, &[0xff, 0xff]),
             BoltDamage::PageLength { page: 4 },
         ),
-        (with(5, 12, &[1]), BoltDamage::PageLength { page: 5 }),
         (with(4, 12, &[1]), BoltDamage::PageTwice { page: 5 }),
-        (with(4, 12, &huge), BoltDamage::PageLength { page: 4 }),
+        (with(4, 12, &huge), BoltDamage::PageTwice { page: 5 }),
         (with_page(3, twice), BoltDamage::PageTwice { page: 4 }),
         (with_page(3, looped), BoltDamage::PageTwice { page: 3 }),
         (with(3, 10, &[0]), BoltDamage::EmptyBranch { page: 3 }),
@@ -427,7 +426,7 @@ proptest! {
 }
 
 #[test]
-fn wrong_branch_key_is_reported_and_hides_no_row() {
+fn corruption_that_hides_no_row_fails_no_walk() {
     let (page, element) = (3, 0);
     let unordered = with_page(3, branch(3, &[(b"c", 4), (b"a", 5)]));
     let outside = with(3, 16, &[0xff; 4]);
@@ -435,11 +434,12 @@ fn wrong_branch_key_is_reported_and_hides_no_row() {
     for (bytes, expected) in [
         (unordered, BoltDamage::BranchKey { page, element }),
         (outside, BoltDamage::BranchKeyBounds { page, element }),
+        (with(5, 12, &[1]), BoltDamage::PageLength { page: 5 }),
     ] {
         let mut reader = Reader::open::<()>(bytes.as_slice()).unwrap();
         reader.rows(b"big", |_| Ok::<(), ()>(())).unwrap();
 
-        assert_eq!(reader.wrong_branch_key(), Some(&expected));
+        assert_eq!(reader.tolerated_damage(), Some(&expected));
         assert_eq!(rows(&bytes).unwrap().len(), 4);
     }
 }

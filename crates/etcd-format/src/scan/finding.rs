@@ -20,6 +20,9 @@ pub struct Finding {
     pub defect: Defect,
     pub restore: RestoreImpact,
     pub(super) fails: Versions,
+    /// For these versions, only a start shows whether etcd fails. That can depend on the patch version, or on the bytes that etcd
+    /// happens to read instead.
+    pub(super) may_fail: Versions,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -93,8 +96,6 @@ pub(super) enum Versions {
     Before(Minor),
     Since(Minor),
     All,
-    /// It depends on the bytes that etcd happens to read instead, so only a start shows whether etcd fails.
-    Unpredictable,
 }
 
 pub(super) const V3_5: Minor = Minor::new(3, 5);
@@ -102,9 +103,17 @@ pub(super) const V3_6: Minor = Minor::new(3, 6);
 pub(super) const V3_7: Minor = Minor::new(3, 7);
 
 impl Versions {
+    /// An unknown version can be any supported one.
+    fn covers(self, version: Option<Minor>) -> bool {
+        match version {
+            Some(version) => self.contains(version),
+            None => MINORS.iter().all(|version| self.contains(*version)),
+        }
+    }
+
     fn contains(self, version: Minor) -> bool {
         match self {
-            Self::None | Self::Unpredictable => false,
+            Self::None => false,
             Self::Before(end) => version < end,
             Self::Since(start) => version >= start,
             Self::All => true,
@@ -123,39 +132,41 @@ impl Finding {
             defect: Defect::Row { row, defect },
             restore,
             fails,
+            may_fail: Versions::None,
         }
     }
 
-    /// `bucket` is the bucket that was being read, if any.
+    /// Corruption that has ended the walk of `bucket`, or of the bucket names.
     ///
     /// bbolt checks the pages and the order of every tree when it opens a database. A leaf element that lies outside of its page
     /// counts as a failure too, although bbolt does not check that: etcd would serve other data, or reuse pages that are in use.
     pub(super) fn in_pages(bucket: Option<&[u8]>, damage: BoltDamage) -> Self {
-        let is_branch_key = matches!(
-            damage,
-            BoltDamage::BranchKey { .. } | BoltDamage::BranchKeyBounds { .. }
-        );
-        let is_unchecked = matches!(
-            damage,
-            BoltDamage::InlineBucket { .. } | BoltDamage::BranchKeyBounds { .. }
-        );
-        let is_discarded = matches!(bucket, Some(bucket::MEMBERS | bucket::MEMBERS_REMOVED));
-
-        // A restore builds new trees, and has its own members.
-        let restore = if is_branch_key || is_discarded {
+        // A restored cluster has its own members.
+        let restore = if matches!(bucket, Some(bucket::MEMBERS | bucket::MEMBERS_REMOVED)) {
             RestoreImpact::Unaffected
         } else {
             RestoreImpact::Impossible
         };
-        let fails = if is_unchecked {
-            Versions::Unpredictable
-        } else {
-            Versions::All
-        };
+        let is_checked = !matches!(damage, BoltDamage::InlineBucket { .. });
+        Self::in_tree(damage, restore, is_checked)
+    }
+
+    /// Corruption that hides no row. A restore builds new trees.
+    pub(super) fn tolerated_by_walk(damage: BoltDamage) -> Self {
+        let is_checked = matches!(damage, BoltDamage::BranchKey { .. });
+        Self::in_tree(damage, RestoreImpact::Unaffected, is_checked)
+    }
+
+    fn in_tree(damage: BoltDamage, restore: RestoreImpact, is_checked_by_bbolt: bool) -> Self {
         Self {
             defect: Defect::Pages(damage),
             restore,
-            fails,
+            fails: if is_checked_by_bbolt {
+                Versions::All
+            } else {
+                Versions::None
+            },
+            may_fail: Versions::All,
         }
     }
 
@@ -165,6 +176,7 @@ impl Finding {
             defect: Defect::NotEtcd,
             restore: RestoreImpact::Impossible,
             fails: Versions::None,
+            may_fail: Versions::None,
         }
     }
 
@@ -173,21 +185,20 @@ impl Finding {
             defect: Defect::MissingRevisions { first, last },
             restore: RestoreImpact::Incomplete,
             fails: Versions::None,
+            may_fail: Versions::None,
         }
     }
 
     /// Returns whether etcd fails on the database. Without a version, every supported version must fail.
     pub fn prevents_start(&self, version: Option<Minor>) -> bool {
-        match version {
-            Some(version) => self.fails.contains(version),
-            None => MINORS.iter().all(|version| self.fails.contains(*version)),
-        }
+        self.fails.covers(version)
     }
 
     fn has_same_consequences(&self, other: &Self) -> bool {
         mem::discriminant(&self.defect) == mem::discriminant(&other.defect)
             && self.restore == other.restore
             && self.fails == other.fails
+            && self.may_fail == other.may_fail
     }
 }
 
@@ -233,10 +244,10 @@ impl Findings {
         self.iter().find(|finding| finding.prevents_start(version))
     }
 
-    /// Returns a finding on which etcd may or may not fail. It explains a start that has failed.
-    pub fn possibly_preventing_start(&self) -> Option<&Finding> {
-        self.iter()
-            .find(|finding| finding.fails == Versions::Unpredictable)
+    /// Returns a finding on which etcd fails or may fail. It explains a start that has failed.
+    pub fn possibly_preventing_start(&self, version: Option<Minor>) -> Option<&Finding> {
+        let uncertain = || self.iter().find(|finding| finding.may_fail.covers(version));
+        self.preventing_start(version).or_else(uncertain)
     }
 
     /// Returns whether a restore from the database would lack data.

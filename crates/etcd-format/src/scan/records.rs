@@ -24,6 +24,9 @@ pub(super) struct Records {
     /// The revision is that of the compaction.
     database: Database,
     granted_roles: BTreeSet<Vec<u8>>,
+    member_count: u64,
+    /// The position of the first member whose record is malformed.
+    malformed_member: Option<u64>,
 }
 
 impl Default for Records {
@@ -31,6 +34,8 @@ impl Default for Records {
         Self {
             database: Database::none(),
             granted_roles: BTreeSet::new(),
+            member_count: 0,
+            malformed_member: None,
         }
     }
 }
@@ -79,7 +84,8 @@ impl Records {
             bucket::ALARM => {
                 numbered.check_encoding(row.key, protobuf::ALARM, RestoreImpact::Impossible)
             }
-            bucket::MEMBERS | bucket::MEMBERS_REMOVED => check_member(numbered),
+            bucket::MEMBERS => self.check_member(numbered),
+            bucket::MEMBERS_REMOVED => check_member_id(numbered),
             _ => None,
         }
     }
@@ -135,6 +141,26 @@ impl Records {
             }
             _ => None,
         }
+    }
+
+    /// Checks the ID. The verdict on the record follows in [`Self::check_member_records`].
+    fn check_member(&mut self, member: NumberedRow<'_>) -> Option<Finding> {
+        self.member_count += 1;
+        if parse_json::<Member>(member.row.value).is_none() {
+            self.malformed_member.get_or_insert(member.position);
+        }
+        check_member_id(member)
+    }
+
+    /// etcd 3.5 rewrites its own record before it reads the members, which repairs the record of a single member.
+    pub(super) fn check_member_records(&self) -> Option<Finding> {
+        let row = RowName::numbered(bucket::MEMBERS, self.malformed_member?);
+        let may_fail = if self.member_count > 1 {
+            Versions::Since(V3_5)
+        } else {
+            Versions::None
+        };
+        Some(malformed_member(row, may_fail))
     }
 
     /// etcd decodes every user when it starts, even if authentication is disabled.
@@ -227,22 +253,27 @@ fn check_lease(lease: NumberedRow<'_>) -> Option<Finding> {
     })
 }
 
-/// Before 3.6, etcd reads its members from the v2 store.
-fn check_member(member: NumberedRow<'_>) -> Option<Finding> {
-    let Row {
-        bucket, key, value, ..
-    } = *member.row;
-    let has_valid_record =
-        bucket == bucket::MEMBERS_REMOVED || parse_json::<Member>(value).is_some();
-
-    let is_malformed = members::id(key).is_none() || !has_valid_record;
+fn check_member_id(member: NumberedRow<'_>) -> Option<Finding> {
+    let is_malformed = members::id(member.row.key).is_none();
     is_malformed.then(|| {
-        member.finding(
+        malformed_member(
+            RowName::numbered(member.row.bucket, member.position),
+            Versions::Since(V3_5),
+        )
+    })
+}
+
+/// Before 3.6, etcd takes its members from the v2 store. Since 3.5.26, it also reads them from the database, to compare both.
+fn malformed_member(row: RowName, may_fail: Versions) -> Finding {
+    Finding {
+        may_fail,
+        ..Finding::in_row(
+            row,
             RowDefect::Malformed,
             RestoreImpact::Unaffected,
             Versions::Since(V3_6),
         )
-    })
+    }
 }
 
 fn malformed(name: &'static str, restore: RestoreImpact, fails: Versions) -> Finding {

@@ -215,6 +215,26 @@ fn unknown_storage_version_is_corruption_only_in_a_known_cluster() {
 }
 
 #[test]
+fn malformed_member_may_prevent_the_start_of_3_5_unless_etcd_rewrites_it() {
+    let single = Content::with_revisions([2]).row("members", b"1", b"[");
+    let several = single.clone().row("members", b"2", b"{}");
+
+    for (content, minor, may_fail) in [
+        (&single, 5, false),
+        (&several, 4, false),
+        (&several, 5, true),
+    ] {
+        let findings = content.scan().findings;
+        assert_eq!(
+            findings
+                .possibly_preventing_start(Some(Minor::new(3, minor)))
+                .is_some(),
+            may_fail
+        );
+    }
+}
+
+#[test]
 fn corrupt_role_prevents_a_start_if_a_user_has_it() {
     let scanned = Content::with_revisions([2])
         .row("authRoles", b"secret", b"\x12\x01\x12")

@@ -71,10 +71,11 @@ impl DataDir {
         let scanned = scanned.map_err(DataDirError::io(path))?;
 
         let version = self.version_to_start(&scanned.database);
-        let mut blocker = scanned.findings.preventing_start(version);
-        if self.starting.has_failed {
-            blocker = blocker.or(scanned.findings.possibly_preventing_start());
-        }
+        let blocker = if self.starting.has_failed {
+            scanned.findings.possibly_preventing_start(version)
+        } else {
+            scanned.findings.preventing_start(version)
+        };
 
         match blocker {
             Some(finding) => Err(ReadFailure::Broken(format!("database: {finding}"))),
