@@ -7,7 +7,7 @@
 //! The row is absent if the stream has passed the current tree of buckets, and no page has named the bucket.
 
 use super::read::{page_size, root_page};
-use super::tree::{Element, Page};
+use super::tree::{Element, Page, inline_elements};
 use super::{BoltDamage, HEADER, IS_BUCKET, LEAF, u32_at, u64_at};
 
 /// Contains both meta pages for the largest page size.
@@ -135,8 +135,7 @@ impl<T> RowSearch<T> {
         let is_inline = u64_at(element.value, 0) == Some(0);
         if is_inline {
             let leaf = element.value.get(HEADER..).unwrap_or_default();
-            let leaf = Page::new(leaf, element.page, 0)?.expect_leaf()?;
-            leaf.elements(&[], &mut |row| {
+            inline_elements(leaf, element.page, 0, |row| {
                 self.examine_row(&row);
                 Ok::<(), BoltDamage>(())
             })?;
