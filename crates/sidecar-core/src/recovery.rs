@@ -313,6 +313,15 @@ impl Instruction {
 }
 
 impl OrderRecord {
+    /// Returns a record that belongs to no task, which has the same effect as no record.
+    pub fn none() -> Self {
+        Self {
+            task: String::new(),
+            order: Order::Hold,
+            is_incomplete: false,
+        }
+    }
+
     /// Marks the order as complete.
     #[must_use]
     pub fn done(self) -> Self {

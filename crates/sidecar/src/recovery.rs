@@ -20,8 +20,8 @@ use std::sync::Arc;
 use druid_backup_core::point::Target;
 use druid_backup_core::timeline::Reason;
 use druid_sidecar_core::backup_report::RestoreReport;
-use druid_sidecar_core::initialize::{Action, LeaseInstruction};
-use druid_sidecar_core::recovery::{Instruction, Order, OrderProgress, SeedOutcome};
+use druid_sidecar_core::initialize::{Action, LeaseInstruction, Probe};
+use druid_sidecar_core::recovery::{Instruction, Order, OrderProgress, OrderRecord, SeedOutcome};
 
 use super::api::Api;
 use super::data::DataError;
@@ -148,13 +148,18 @@ impl Initializer {
     }
 
     /// Continues with the local data at a bumped revision. The cluster is down, so it starts without the bump rather
-    /// than not at all.
+    /// than not at all, provided that etcd can start on the data.
     async fn fork(
         &self,
         instruction: &Instruction,
         config: &MemberConfig,
     ) -> Result<Executed, InitError> {
         let journal = self.seed.journal(&instruction.task).await?;
+
+        // A restart during the replay means that the isolated etcd has crashed.
+        if self.seed.replay.is_unfinished() {
+            self.require_startable_data().await?;
+        }
 
         match self.apply_wal_and_bump(instruction, config).await {
             Ok(None) => return Ok(Executed::UntilReplay),
@@ -163,6 +168,7 @@ impl Initializer {
                 self.record_outcome(journal, &report).await?;
             }
             Err(error) => {
+                self.require_startable_data().await?;
                 tracing::error!(
                     why = error.to_string(),
                     "revision bump failed; continuing without it"
@@ -171,6 +177,20 @@ impl Initializer {
             }
         }
         Ok(Executed::Completely)
+    }
+
+    /// Fails if the data has become corrupt since the hold, and makes the order revocable.
+    ///
+    /// The cleanup of the task would otherwise wait forever for a seed that cannot start. The invariant holds, because
+    /// only an isolated etcd has run since the order began, and no etcd will serve this data.
+    async fn require_startable_data(&self) -> Result<(), InitError> {
+        let data = self.data.inspect(&[Probe::Deep]).await?;
+        let Some(why) = data.corruption() else {
+            return Ok(());
+        };
+
+        self.data.record_order(OrderRecord::none()).await?;
+        Err(InitError::CorruptSeed(why.to_owned()))
     }
 
     /// Returns `None` if etcd must apply the WAL first. A revoked order gets no bump.

@@ -4,12 +4,13 @@
 //! **Invariant:** a revision bump and a final backup include the writes that are only in the member's WAL. Both require
 //! an [`AppliedDatabase`], which only [`wal_replay`] creates.
 //!
-//! [`hold`] compares the data with the backup store, [`final_backup`] stores what the store lacks, and [`journal`] carries
-//! an order across restarts. Only [`space`] deletes data that was moved aside.
+//! [`hold`] compares the data with the backup store, [`final_backup`] stores what the store lacks, [`salvage`] does so for
+//! corrupt data, and [`journal`] carries an order across restarts. Only [`space`] deletes data that was moved aside.
 
 pub(super) mod final_backup;
 mod hold;
 pub(super) mod journal;
+pub(super) mod salvage;
 mod space;
 pub(super) mod wal_replay;
 

@@ -1,9 +1,12 @@
 //! Builds a delta snapshot from the database of a stopped member, for the writes that its snapshotter has missed.
+//!
+//! Only the records of those writes are decoded, so that a corrupt record elsewhere does not lose them.
 
 use std::collections::BTreeMap;
 
 use druid_backup_core::database::{compaction_revision, event};
 use druid_backup_core::delta::{Encoder, Event};
+use druid_backup_core::history::{Fingerprint, LastRevision};
 use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::{ReadAt, Reader};
 use druid_etcd_format::mvcc::{KeyValue, Lease, RowKey, bucket};
@@ -23,10 +26,12 @@ pub fn encode<S: ReadAt + Copy>(database: S, stored: Revision, time: Timestamp) 
     }
     let mut reader = Reader::open::<NeedsFullSnapshot>(database).ok()?;
 
+    // An event is valid without the TTL of its lease.
     let mut lease_ttls = BTreeMap::new();
     let lease_scan = reader.rows(bucket::LEASE, |row| {
-        let lease = Lease::decode(row.value).map_err(|_| NeedsFullSnapshot)?;
-        lease_ttls.insert(lease.id, lease.ttl);
+        if let Ok(lease) = Lease::decode(row.value) {
+            lease_ttls.insert(lease.id, lease.ttl);
+        }
         Ok::<_, NeedsFullSnapshot>(())
     });
     lease_scan.ok()?;
@@ -64,4 +69,24 @@ pub fn encode<S: ReadAt + Copy>(database: S, stored: Revision, time: Timestamp) 
 
     encoder.finish(&mut delta).ok()?;
     Some(delta)
+}
+
+/// Returns the fingerprint of a revision, or `None` if its rows are compacted or unreadable.
+pub fn fingerprint<S: ReadAt + Copy>(database: S, at: Revision) -> Option<Fingerprint> {
+    if compaction_revision(database).ok()? > at {
+        return None;
+    }
+    let mut reader = Reader::open::<NeedsFullSnapshot>(database).ok()?;
+
+    let mut events = LastRevision::default();
+    let key_scan = reader.rows(bucket::KEY, |row| {
+        if let Some(row_key) = RowKey::parse(row.key).filter(|key| key.main() == at) {
+            let record = KeyValue::decode(row.value).map_err(|_| NeedsFullSnapshot)?;
+            events.push(&event(row_key, &record, None));
+        }
+        Ok::<_, NeedsFullSnapshot>(())
+    });
+    key_scan.ok()?;
+
+    events.fingerprint()
 }

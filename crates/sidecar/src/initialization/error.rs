@@ -12,6 +12,7 @@ use crate::mounted_config::MountedError;
 use crate::seed::SeedError;
 use crate::seed::final_backup::FinalBackupError;
 use crate::seed::journal::JournalError;
+use crate::seed::salvage::SalvageError;
 use crate::seed::wal_replay::WalReplayError;
 
 /// Why etcd must not start.
@@ -37,6 +38,10 @@ pub(crate) enum InitError {
     Restore(#[from] RestoreFailure),
     #[error("cannot bootstrap from the source store: {0}")]
     Bootstrap(#[from] BootstrapError),
+    #[error(
+        "etcd cannot start on the data ({0}); repeat the recovery, which then selects other data"
+    )]
+    CorruptSeed(String),
     #[error("cannot join the cluster: {0}")]
     Join(#[source] etcd::Error),
     #[error(
@@ -63,6 +68,8 @@ pub(crate) enum RestoreFailure {
     WalReplay(WalReplayError),
     #[error("cannot back up the current data: {0}")]
     FinalBackup(#[source] FinalBackupError),
+    #[error("cannot back up the last writes of the corrupt data: {0}")]
+    Salvage(#[source] SalvageError),
     #[error(transparent)]
     Backups(BackupsError),
 }

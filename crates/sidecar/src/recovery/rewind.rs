@@ -1,7 +1,8 @@
 //! The order of a restore task: backs up the current data, and replaces it with the planned point.
 //!
 //! **Invariant:** the replaced data stays available, in the backup store or on the volume. A failed backup fails the
-//! order before the data is replaced. Corrupt data and a learner's data are not backed up, and are only moved aside.
+//! order before the data is replaced. Of corrupt data and a learner's data, only the last writes are backed up
+//! ([`salvage`]), and the data is only moved aside.
 //!
 //! The replaced data is deleted only if all of these conditions hold:
 //! - The same attempt has backed it up, and the backup has returned a point that restores it.
@@ -20,9 +21,9 @@ use super::{Executed, restore_request};
 use crate::data::DataError;
 use crate::initialization::{InitError, Initializer, RestoreFailure};
 use crate::mounted_config::MemberConfig;
-use crate::seed::final_backup;
 use crate::seed::journal::Journal;
 use crate::seed::wal_replay::{AppliedDatabase, ReplayOn};
+use crate::seed::{final_backup, salvage};
 
 /// What may happen to the directory that the restore moves aside.
 enum ReplacedData {
@@ -40,7 +41,7 @@ impl Initializer {
         config: &MemberConfig,
     ) -> Result<Executed, InitError> {
         let mut journal = self.seed.journal(&instruction.task).await?;
-        let is_intact = matches!(self.data.member_data().await?, MemberData::Data { .. });
+        let data = self.data.member_data().await?;
         let mut replaced_data = ReplacedData::Keep;
 
         // After a crash, the restored data may already be in place. It must not be backed up as the previous state, so
@@ -48,17 +49,24 @@ impl Initializer {
         if self.has_original_data(&journal).await? {
             self.make_revocable(&journal).await?;
 
-            if is_intact {
-                let Some(applied) = self.apply_wal_revocably(config).await? else {
-                    return Ok(Executed::UntilReplay);
-                };
-                journal.undo_point = self.back_up(applied).await?;
-                self.seed.replay.discard();
+            match data {
+                MemberData::Nothing => {}
+                // etcd cannot apply the WAL. After a clean shutdown, the database has every write without it.
+                MemberData::Broken { .. } => {
+                    self.salvage_last_writes(self.seed.dir.database()).await?
+                }
+                MemberData::Data { .. } => {
+                    let Some(applied) = self.apply_wal_revocably(config).await? else {
+                        return Ok(Executed::UntilReplay);
+                    };
+                    journal.undo_point = self.back_up(applied).await?;
+                    self.seed.replay.discard();
 
-                if journal.undo_point.is_some()
-                    && let Ok(except) = self.seed.old_data().await
-                {
-                    replaced_data = ReplacedData::DeleteIfSpaceIsShort { except };
+                    if journal.undo_point.is_some()
+                        && let Ok(except) = self.seed.old_data().await
+                    {
+                        replaced_data = ReplacedData::DeleteIfSpaceIsShort { except };
+                    }
                 }
             }
         }
@@ -117,11 +125,37 @@ impl Initializer {
             .map_err(RestoreFailure::WalReplay)
     }
 
+    /// Returns the undo point, if there is one. etcd can run on a database that no restore accepts as a snapshot.
     async fn back_up(&self, applied: AppliedDatabase) -> Result<Option<Point>, RestoreFailure> {
-        self.seed
+        let database = applied.database.clone();
+        let stored = self
+            .seed
             .blocking(move |seed, runtime| final_backup::store(seed, runtime, &applied))
-            .await
-            .map_err(RestoreFailure::FinalBackup)
+            .await;
+
+        match stored {
+            Err(error) if error.is_corruption() => {
+                tracing::warn!(%error, "the data is corrupt, so the restore cannot be undone");
+                self.salvage_last_writes(database).await?;
+                Ok(None)
+            }
+            stored => stored.map_err(RestoreFailure::FinalBackup),
+        }
+    }
+
+    /// Corrupt data must not block its own replacement, so the order continues without the writes that are unreadable.
+    async fn salvage_last_writes(&self, database: PathBuf) -> Result<(), RestoreFailure> {
+        let stored = self
+            .seed
+            .blocking(move |seed, runtime| salvage::store_last_writes(seed, runtime, &database));
+
+        match stored.await {
+            Err(error) if error.is_permanent() => {
+                tracing::error!(%error, "the last writes of the corrupt data may be missing from the backup");
+                Ok(())
+            }
+            stored => stored.map_err(RestoreFailure::Salvage),
+        }
     }
 
     /// A failure is only logged, because the restore has succeeded.

@@ -24,6 +24,7 @@ use druid_backup_core::origin::Origin;
 use druid_backup_core::point::{Point, Target};
 use druid_backup_core::timeline::{Reason, Timeline};
 use druid_backup_core::writer::locate::{Cluster, Evidence, Located, locate};
+use druid_common::clock;
 use druid_common::files::read_at::FileAt;
 use druid_etcd::data_dir::DataDirError;
 use druid_etcd_format::Revision;
@@ -70,6 +71,22 @@ pub(crate) enum FinalBackupError {
     Panicked(#[from] JoinError),
 }
 
+impl FinalBackupError {
+    /// Returns whether the database is corrupt, so that no retry can back it up.
+    pub(crate) fn is_corruption(&self) -> bool {
+        matches!(
+            self,
+            Self::Verification(ReadBackError::Corrupt(_))
+                | Self::Database(
+                    CopyError::Damage(_)
+                        | CopyError::NotEtcd
+                        | CopyError::NotARevision { .. }
+                        | CopyError::Record { .. }
+                )
+        )
+    }
+}
+
 /// Returns the point that restores the data. Returns `None` for outdated data that the store has continued but can no
 /// longer reproduce. Blocks, and is idempotent.
 pub(crate) fn store(
@@ -85,7 +102,14 @@ pub(crate) fn store(
     let mut last_stored = timeline.last();
     if history == History::Same
         && let Some(last) = last_stored
-        && backup.try_store_delta(timeline, last)?
+        && try_store_delta(
+            backup.store,
+            runtime,
+            &backup.database,
+            timeline,
+            last,
+            applied.revision,
+        )?
     {
         last_stored = Some(applied.revision);
     }
@@ -117,7 +141,6 @@ struct FinalBackup<'a> {
     database: FileAt,
     /// The stopped cluster, as its snapshotter would describe it.
     cluster: Cluster,
-    created: UnixSeconds,
 }
 
 impl<'a> FinalBackup<'a> {
@@ -134,7 +157,6 @@ impl<'a> FinalBackup<'a> {
             store.writer.clone(),
             Origin::of_database(&database)?,
         );
-        let created = UnixSeconds::of(author.now).ok_or(FinalBackupError::ClockBeforeEpoch)?;
         let cluster = Cluster {
             revision: applied.revision,
             raft_index: consistent_index(&database)?,
@@ -149,7 +171,6 @@ impl<'a> FinalBackup<'a> {
             runtime,
             database,
             cluster,
-            created,
         })
     }
 
@@ -193,43 +214,6 @@ impl<'a> FinalBackup<'a> {
             listing.with_timelines([new_timeline]).on(id),
             History::Unknown,
         ))
-    }
-
-    /// Uploads the revisions after `last_stored`. Returns `false` if there are none, or if a delta cannot hold them.
-    fn try_store_delta(
-        &self,
-        timeline: &Timeline,
-        last_stored: Revision,
-    ) -> Result<bool, FinalBackupError> {
-        let first = last_stored.next();
-        let Some(name) = Name::delta(first, self.cluster.revision, self.created, Codec::Plain)
-        else {
-            return Ok(false);
-        };
-        let Some(delta) = final_delta::encode(&self.database, last_stored, self.cluster.author.now)
-        else {
-            return Ok(false);
-        };
-
-        let location = &self.store.location;
-        let name = upload_name(location.store.as_ref(), name);
-        // An encrypted name does not show the compression, and a reader without druid expects gzip.
-        let packing = if name.is_encrypted() {
-            Packing::Gzip
-        } else {
-            Packing::Plain
-        };
-        let mut packer = Packer::new(packing, 0, Vec::new())?;
-        packer.write_all(&delta)?;
-        let body = packer.finish()?;
-
-        let key = Key::new(&location.prefix, name)
-            .in_layout(timeline.layout())
-            .to_string();
-        self.runtime
-            .block_on(put_bytes(location.store.as_ref(), &key, body.into()))?;
-        tracing::info!(key, "stored the latest writes before the restore");
-        Ok(true)
     }
 
     /// Restores the revision of the data from a timeline that ends at that revision or later.
@@ -283,7 +267,8 @@ impl<'a> FinalBackup<'a> {
 
         let timeline = listing.timeline();
         let latest_full = listing.tail().0.map(|full| &full.key.name);
-        let created = time_of_next_full(latest_full, revision, self.created);
+        let now = UnixSeconds::of(clock::now()).ok_or(FinalBackupError::ClockBeforeEpoch)?;
+        let created = time_of_next_full(latest_full, revision, now);
         let name = Name::full(revision, created, Codec::Gzip, false);
         upload::store(
             self.runtime,
@@ -301,6 +286,45 @@ impl<'a> FinalBackup<'a> {
             after: None,
         })
     }
+}
+
+/// Uploads the revisions after `last_stored` of a database that ends at `revision`. Returns `false` if there are none, or
+/// if a delta cannot hold them.
+pub(super) fn try_store_delta(
+    store: &Verifier,
+    runtime: &Handle,
+    database: &FileAt,
+    timeline: &Timeline,
+    last_stored: Revision,
+    revision: Revision,
+) -> Result<bool, FinalBackupError> {
+    let now = clock::now();
+    let created = UnixSeconds::of(now).ok_or(FinalBackupError::ClockBeforeEpoch)?;
+    let Some(name) = Name::delta(last_stored.next(), revision, created, Codec::Plain) else {
+        return Ok(false);
+    };
+    let Some(delta) = final_delta::encode(database, last_stored, now) else {
+        return Ok(false);
+    };
+
+    let location = &store.location;
+    let name = upload_name(location.store.as_ref(), name);
+    // An encrypted name does not show the compression, and a reader without druid expects gzip.
+    let packing = if name.is_encrypted() {
+        Packing::Gzip
+    } else {
+        Packing::Plain
+    };
+    let mut packer = Packer::new(packing, 0, Vec::new())?;
+    packer.write_all(&delta)?;
+    let body = packer.finish()?;
+
+    let key = Key::new(&location.prefix, name)
+        .in_layout(timeline.layout())
+        .to_string();
+    runtime.block_on(put_bytes(location.store.as_ref(), &key, body.into()))?;
+    tracing::info!(key, "stored the latest writes before the restore");
+    Ok(true)
 }
 
 /// A running cluster would need `new_timeline` for its next write. This cluster will not write again, so it needs the

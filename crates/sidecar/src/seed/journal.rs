@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use druid_backup_core::point::Point;
 use druid_etcd::data_dir::{DataDir, DataDirError};
-use druid_sidecar_core::recovery::{Order, OrderRecord, SeedOutcome};
+use druid_sidecar_core::recovery::{OrderRecord, SeedOutcome};
 use serde::{Deserialize, Serialize};
 use tempfile::{NamedTempFile, PersistError};
 use thiserror::Error;
@@ -73,17 +73,10 @@ impl Seed {
 impl Journal {
     /// Takes the current state of the volume as the original state.
     fn new(task: String, dir: &DataDir) -> Result<Self, DataDirError> {
-        // A record that belongs to no task has the same effect as none.
-        let no_order = OrderRecord {
-            task: String::new(),
-            order: Order::Hold,
-            is_incomplete: false,
-        };
-
         Ok(Self {
             task,
             original_cluster: cluster_id(dir)?.map(|id| id.0),
-            original_record: dir.order_record()?.unwrap_or(no_order),
+            original_record: dir.order_record()?.unwrap_or_else(OrderRecord::none),
             undo_point: None,
             outcome: None,
         })

@@ -117,7 +117,7 @@ struct IsolatedRun {
 
 /// A database that has all writes of the member.
 pub(crate) struct AppliedDatabase {
-    pub(super) database: PathBuf,
+    pub(crate) database: PathBuf,
     pub(super) revision: Revision,
 }
 
@@ -158,6 +158,11 @@ impl WalReplay {
 
         self.is_isolated.store(true, Ordering::SeqCst);
         Ok(None)
+    }
+
+    /// Returns whether a replay is prepared, and its etcd has not served the read yet.
+    pub(crate) fn is_unfinished(&self) -> bool {
+        self.current_run().is_some_and(|run| run.served.is_none())
     }
 
     fn current_run(&self) -> Option<IsolatedRun> {
