@@ -8,24 +8,26 @@
 //! That fallback waits until etcd's metrics show no running hash, and loads the database with the non-blocking `Hash`
 //! call.
 
-pub(super) mod live_file;
 #[cfg(test)]
 mod tests;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use druid_common::web::HttpClient;
+use druid_etcd_format::Revision;
+use druid_etcd_format::offline_hash::hash_kv;
 use druid_upgrade::etcd::member::MemberId;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::live_database::{LiveReadError, MIN_PAUSED_BYTES, Transaction};
 use super::{Client, Error, HashKv, Kind, MemberStatus};
 
 /// The sidecar's route for [`Client::hash`]. Its parameters are `member` and `revision`.
 pub const ROUTE: &str = "/member/hash";
 /// etcd hashes a smaller database itself. It needs milliseconds, and its snapshot stream could end within the buffers.
-pub const MIN_OFFLOADED_BYTES: u64 = 8 << 20;
+pub const MIN_OFFLOADED_BYTES: u64 = MIN_PAUSED_BYTES;
 
 const CALL: &str = "HashKV";
 /// A member that has lost writes never reaches the revision of an idle cluster.
@@ -84,7 +86,7 @@ impl Client {
                     } else {
                         revision
                     };
-                    live_file::hash(self, path, revision, deadline).await
+                    hash_file(self, path, revision, deadline).await
                 }
                 Hasher::Sidecar(http, base) => {
                     request(http, base, status.id, revision, deadline).await
@@ -134,7 +136,7 @@ impl Client {
 
 /// Why a [`Hasher`] has no result.
 #[derive(Debug)]
-pub(super) enum NoHash {
+enum NoHash {
     /// etcd's own `HashKV` would fail too.
     Member(Kind),
     /// The file or the sidecar is unusable.
@@ -147,10 +149,43 @@ impl From<Error> for NoHash {
     }
 }
 
+impl From<LiveReadError> for NoHash {
+    fn from(error: LiveReadError) -> Self {
+        if let LiveReadError::Etcd(error) = error {
+            return error.into();
+        }
+        Self::hasher(error)
+    }
+}
+
 impl NoHash {
     fn hasher(why: impl std::fmt::Display) -> Self {
         Self::Hasher(why.to_string())
     }
+}
+
+/// Hashes a revision that the member has applied. Dropping the future stops the work.
+async fn hash_file(
+    client: &Client,
+    path: &Path,
+    revision: i64,
+    deadline: Duration,
+) -> Result<HashKv, NoHash> {
+    let compacted = || NoHash::Member(Kind::Compacted(None));
+    let at = Revision::new(revision).ok_or_else(compacted)?;
+
+    let transaction = Transaction::begin(client, deadline).await?;
+    let hashed = transaction.read_file(path, move |view| hash_kv(view, at));
+    let found = hashed
+        .await?
+        .map_err(|error| NoHash::Hasher(format!("{}: {error}", path.display())))?
+        .ok_or_else(compacted)?;
+
+    Ok(HashKv {
+        hash: found.hash,
+        compact_revision: found.compact_revision,
+        revision,
+    })
 }
 
 /// The request names the member, because the hash of another member would hide a difference.

@@ -16,6 +16,7 @@ mod error;
 pub mod etcdctl;
 pub mod hashing;
 mod http;
+pub mod live_database;
 mod login;
 pub mod members;
 pub mod observe;

@@ -5,7 +5,9 @@
 //! sidecar reports nothing.
 
 pub mod comparison;
+pub mod integrity;
 pub mod prefixes;
+pub mod trigger;
 
 use std::collections::BTreeMap;
 
@@ -62,7 +64,7 @@ pub struct MonitorSettings {
     pub quota_percent: u8,
     pub free_percent: u8,
     pub min_bytes: u64,
-    /// 0 disables the comparison.
+    /// The interval of the comparison and of the scan. 0 disables both schedules.
     pub hash_seconds: u64,
     /// Requests one scan of the key prefixes. The value is the number of the task that found the database full.
     pub scan: Option<u32>,

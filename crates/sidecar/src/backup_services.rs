@@ -109,6 +109,7 @@ pub(super) fn services(
         handle.notices(),
         handle.state(),
     ));
+    tasks.spawn(Arc::clone(&shared.monitor).observe_snapshots(handle.notices()));
     let deadlines = Deadlines {
         full: full_deadline(args),
         quick: args.etcd_connection_timeout.0,

@@ -116,7 +116,7 @@ async fn renew_member_lease(
         peer_urls,
     };
     let mut patch = lease::heartbeat(&beat, clock::now());
-    reports.maintenance.report(&status, &mut patch);
+    reports.maintenance.report(&status, &mut patch).await;
     let authentication = service_gate::heartbeat_patch(reports.requires_authentication);
     lease::annotate(&mut patch, &authentication);
     // etcd lists members only with quorum, so a member that is cut off or removed keeps its mark.

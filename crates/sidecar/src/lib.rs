@@ -280,7 +280,7 @@ impl Prepared {
             source,
             leases: Arc::new(Leases::new(environment.api_server()?)),
             metrics: SharedMetrics::new([clients.local_endpoint().as_str()]),
-            monitor: Arc::default(),
+            monitor: Arc::new(maintenance::Monitor::new(dir.clone())),
             clients,
             leadership,
         };

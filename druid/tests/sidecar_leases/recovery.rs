@@ -1,5 +1,6 @@
 //! End-to-end tests of the recovery orders `Hold`, `Alone`, `Restore` and `Join`.
 
+mod corruption;
 mod rewind;
 
 use std::fs;

@@ -26,13 +26,6 @@ impl LeaseAnnotation for Comparison {
     const NAME: &'static str = "druid.gardener.cloud/hash-comparison";
 }
 
-/// Returns the number of the current interval. The clock keeps the schedule across restarts and elections, and the
-/// cluster ID spreads a fleet over the interval. Returns `None` if the interval is 0.
-pub fn slot(now: Timestamp, interval_seconds: u64, cluster: u64) -> Option<u64> {
-    let offset = cluster.checked_rem(interval_seconds)?;
-    Some(now.as_second().unsigned_abs().saturating_add(offset) / interval_seconds)
-}
-
 /// One reading of a cluster whose members are healthy and run the same version.
 #[derive(Clone, Debug)]
 pub struct Reading {
@@ -162,16 +155,5 @@ mod tests {
                 "{earlier:?} {later:?}"
             );
         }
-    }
-
-    #[test]
-    fn slots_change_at_a_different_time_in_each_cluster() {
-        let at = |second| Timestamp::from_second(second).unwrap();
-        assert_eq!(
-            [59, 60, 159].map(|it| slot(at(it), 100, 740)),
-            [0, 1, 1].map(Some)
-        );
-        assert_eq!(slot(at(60), 100, 710), Some(0));
-        assert_eq!(slot(at(60), 0, 710), None);
     }
 }

@@ -97,7 +97,7 @@ async fn reports_the_alarm_and_the_prefixes(release: Release) {
     );
 
     let (monitor, mut heartbeat, status) = (
-        Monitor::default(),
+        Monitor::new(DataDir::new(&cluster.nodes[0].data).unwrap()),
         json!({}),
         local.status(D).await.unwrap(),
     );
@@ -105,7 +105,7 @@ async fn reports_the_alarm_and_the_prefixes(release: Release) {
     monitor.capacity.send_replace(Some(Capacity::default()));
     monitor.copy.send_replace(Some(CopyReport::Copied));
     monitor.renewed(&status, &json!({}));
-    monitor.report(&status, &mut heartbeat);
+    monitor.report(&status, &mut heartbeat).await;
     assert!(
         ["noSpace", "neededGib", "copied"]
             .iter()

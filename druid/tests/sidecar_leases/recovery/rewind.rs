@@ -15,13 +15,13 @@ use super::*;
 
 const BUMP: i64 = 1_000_000_000;
 
-struct Single {
+pub(super) struct Single {
     pods: Pods,
-    namespace: Namespace,
+    pub(super) namespace: Namespace,
 }
 
 impl Single {
-    fn start(name: &'static str, release: Release) -> Self {
+    pub(super) fn start(name: &'static str, release: Release) -> Self {
         let (namespace, mut pods) = (Namespace::new(name), with_store(release, &FLAGS));
         // etcd does not commit its database during the test.
         pods.mounted["backend-batch-interval"] = json!(3_600_000_000_000_u64);
@@ -41,12 +41,12 @@ impl Single {
         Self { pods, namespace }
     }
 
-    fn member(&self) -> &Pod {
+    pub(super) fn member(&self) -> &Pod {
         &self.pods.members[0]
     }
 
     /// Kills the pod, and starts it with an instruction. `Null` withdraws the instruction.
-    fn restart_with(&mut self, instruction: &Value) {
+    pub(super) fn restart_with(&mut self, instruction: &Value) {
         kill_all(&mut self.pods.members[0]);
         let text = instruction.is_object().then(|| instruction.to_string());
         let patch =
@@ -66,14 +66,14 @@ impl Single {
     }
 
     /// Restarts the etcd container if it has exited, as kubelet does.
-    fn keep_running(&mut self) {
+    pub(super) fn keep_running(&mut self) {
         let member = &mut self.pods.members[0];
         if member.etcd.as_mut().unwrap().try_wait().unwrap().is_some() {
             member.start_etcd();
         }
     }
 
-    fn execute(&mut self, instruction: &Value, state: &str) -> Value {
+    pub(super) fn execute(&mut self, instruction: &Value, state: &str) -> Value {
         self.restart_with(instruction);
         let mut report = Value::Null;
         until("the member reports", || {

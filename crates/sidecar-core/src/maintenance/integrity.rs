@@ -1,0 +1,55 @@
+//! The scan of a running member's database, which each sidecar runs for its own member.
+//!
+//! **Invariant:** a report names only the member whose data was scanned. The report contains the member ID, which a
+//! rejoin, a restore and a replacement all change, and it counts only beside that ID. The sidecar also stores the report
+//! inside the data directory, so the report outlasts a restart, and is moved aside with the data.
+
+use druid_etcd_format::scan::{Defect, Findings, RestoreImpact};
+use druid_upgrade::etcd::member::MemberId;
+use druid_util::lines::excerpt;
+use serde::{Deserialize, Serialize};
+
+use super::LeaseAnnotation;
+
+/// The report of a member whose database is corrupt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CorruptionReport {
+    pub member: MemberId,
+    /// What the scan has found. The text contains no keys or values.
+    pub findings: String,
+    pub lacks_revisions: bool,
+    /// Whether the rows after a corrupt page are unreadable, so that a restore task may not find the last writes.
+    pub has_unreadable_pages: bool,
+}
+
+impl LeaseAnnotation for CorruptionReport {
+    const NAME: &'static str = "druid.gardener.cloud/corrupt-database";
+}
+
+impl CorruptionReport {
+    /// The maximum length of [`Self::findings`].
+    pub const MAX_CHARS: usize = 300;
+
+    /// Returns `None` if the database is intact.
+    pub fn from_findings(member: MemberId, findings: &Findings) -> Option<Self> {
+        if findings.is_empty() {
+            return None;
+        }
+        Some(Self {
+            member,
+            findings: excerpt(&findings.to_string(), Self::MAX_CHARS),
+            lacks_revisions: findings.lacks_revisions(),
+            has_unreadable_pages: findings.iter().any(|finding| {
+                matches!(finding.defect, Defect::Pages(_))
+                    && finding.restore == RestoreImpact::Impossible
+            }),
+        })
+    }
+
+    /// Returns whether this report stays although `member` has been scanned again. Other corruption ends when etcd
+    /// deletes the record. A compaction only hides missing revisions from a scan, and their keys stay lost.
+    pub fn outlasts_scan_of(&self, member: MemberId) -> bool {
+        self.member == member && self.lacks_revisions
+    }
+}

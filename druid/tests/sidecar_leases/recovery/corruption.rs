@@ -1,0 +1,139 @@
+//! The report of a corrupt member, and seed orders on its data.
+
+use std::path::PathBuf;
+
+use druid_sidecar_core::maintenance::LeaseAnnotation as _;
+use druid_sidecar_core::maintenance::integrity::CorruptionReport;
+use test_support::damage::Damage;
+use test_support::sidecar::backed::{everything, names};
+
+use super::rewind::Single;
+use super::*;
+
+/// Starts a member whose database file has several pages of keys, all of which are backed up.
+fn start_filled(name: &'static str) -> Single {
+    let single = Single::start(name, V3_5_27);
+    let member = single.member();
+    for number in 0..30 {
+        put(member, &format!("cold/{number}"), &"v".repeat(900));
+    }
+    ask(member, "/snapshot/delta");
+    commit(member);
+    single
+}
+
+/// etcd commits its database before it computes a hash.
+fn commit(member: &Pod) {
+    call(member, "/v3/maintenance/hash", &json!({}));
+}
+
+fn database(member: &Pod) -> PathBuf {
+    member.data_dir().join("member/snap/db")
+}
+
+fn corruption(single: &Single) -> Option<CorruptionReport> {
+    let lease = single.namespace.leases().remove("a-0").unwrap();
+    let annotations = serde_json::from_value(lease["metadata"]["annotations"].clone());
+    CorruptionReport::read(&annotations.unwrap_or_default())
+}
+
+/// Takes a full snapshot, and waits until the scan that follows it has found nothing.
+fn scan(member: &Pod) {
+    let scans = || {
+        member
+            .log("server")
+            .matches("database scanned without findings")
+            .count()
+    };
+    let earlier = scans();
+    ask(member, "/snapshot/full");
+    until("the database is scanned", || scans() > earlier);
+}
+
+fn await_heartbeats(single: &Single) {
+    let earlier = single.namespace.patches("a-0");
+    until("the Lease is renewed", || {
+        single.namespace.patches("a-0") > earlier + 1
+    });
+}
+
+fn restore_latest_state() -> Value {
+    json!({"task": "t", "order": "Rewind", "plan": {"seen": 1, "timeline": "1"}})
+}
+
+#[test]
+fn restore_of_a_corrupt_member_keeps_its_last_writes_and_ends_the_report() {
+    let mut single = start_filled("corrupt-record");
+    let before = everything(single.member());
+    Damage::Record.apply(&database(single.member()));
+    ask(single.member(), "/snapshot/full");
+    until("the member is reported", || corruption(&single).is_some());
+
+    let last = put(single.member(), "last", "1");
+    commit(single.member());
+
+    let outcome = single.execute(&restore_latest_state(), "done")["outcome"].take();
+    assert_eq!(outcome["source"], last);
+    let mut after = everything(single.member());
+    after.retain(|key, _| before.contains_key(key));
+    assert_eq!(after, before);
+    assert!(has(single.member(), "last"));
+    until("the report ends", || corruption(&single).is_none());
+
+    // The corrupt data is neither uploaded nor deleted.
+    let superseding = format!("Full-00000000-{last:08}-");
+    assert!(
+        !names(single.member())
+            .iter()
+            .any(|name| name.starts_with(&superseding))
+    );
+    assert_eq!(
+        (aside(single.member()), &outcome["previous"]),
+        (1, &Value::Null)
+    );
+}
+
+#[test]
+fn missing_revisions_stay_reported_after_a_compaction_and_a_restart() {
+    let mut single = start_filled("corrupt-rows");
+    Damage::LostRows.apply(&database(single.member()));
+    ask(single.member(), "/snapshot/full");
+    until("the member is reported", || corruption(&single).is_some());
+    let report = corruption(&single).unwrap();
+    assert!(report.lacks_revisions, "{report:?}");
+
+    let revision = put(single.member(), "a", "1");
+    let compaction = json!({"revision": revision, "physical": true});
+    call(single.member(), "/v3/kv/compaction", &compaction);
+    single.restart_with(&Value::Null);
+    single.member().await_ready();
+    until("it leads", || single.member().leads());
+
+    scan(single.member());
+    await_heartbeats(&single);
+    assert_eq!(corruption(&single), Some(report));
+}
+
+#[test]
+fn seed_that_became_corrupt_after_its_hold_fails_and_can_be_revoked() {
+    let mut single = start_filled("corrupt-seed");
+    // An isolated etcd must apply this write, and crashes instead.
+    put(single.member(), "only-in-the-wal", "1");
+    let hold = json!({"task": "t", "order": "Hold"});
+    assert_eq!(single.execute(&hold, "holds")["data"]["is"], "data");
+    Damage::Record.apply(&database(single.member()));
+
+    let fork = json!({"task": "t", "order": "Fork", "plan": {"seen": 1}});
+    let report = single.execute(&fork, "failed");
+    assert!(
+        report["why"].to_string().contains("cannot start"),
+        "{report}"
+    );
+
+    single.restart_with(&json!({"task": "t", "order": "Hold", "revokes": "Fork"}));
+    until("the member holds", || {
+        single.keep_running();
+        single.namespace.report("a-0")["state"] == "holds"
+    });
+    assert_eq!(single.namespace.report("a-0")["data"]["is"], "broken");
+}
