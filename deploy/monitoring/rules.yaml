@@ -154,6 +154,23 @@ spec:
           holders in `kubectl get leases -n {{ $labels.etcd_namespace }}` show the member ID, cluster ID and role of
           each member. Do not delete any PVC before you have decided which cluster to keep.
 
+    - alert: EtcdMemberDatabaseCorrupt
+      expr: >-
+        max by (etcd_namespace, etcd) (druid_etcd_condition{type="MemberDataIntact",status="False"}) == 1
+      for: 1m
+      labels:
+        severity: critical
+      annotations:
+        summary: >-
+          The database of a member of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is corrupt
+        description: >-
+          A sidecar's scan found the database of its member corrupt. The member may serve now, but can crash or fail to
+          restart, and its full snapshots are corrupt too. A running member is not repaired automatically.
+        runbook_url: docs/runbooks/alerts.md#etcdmemberdatabasecorrupt
+        runbook: >-
+          Restart no member. `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` names the member,
+          and the command that replaces it or restores its data. Check the disk and the memory of its node.
+
     - alert: EtcdMemberDataMismatch
       expr: >-
         max by (etcd_namespace, etcd) (druid_etcd_condition{type="MemberDataConsistent",status="False"}) == 1

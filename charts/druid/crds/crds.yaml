@@ -1316,7 +1316,9 @@ spec:
                     description: "Whether the operator creates maintenance tasks, and the members' hashes are compared. Default: true."
                     type: boolean
                   hashCheckInterval:
-                    description: "Interval at which the members' hashes are compared. 0s disables the comparison. Default: 24h."
+                    description: |-
+                      Interval at which the members' hashes are compared and their databases are scanned. 0s disables the schedule.
+                      Default: 24h.
                     pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+)$
                     type: string
                   reclaimAtQuotaPercent:

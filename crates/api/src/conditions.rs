@@ -26,6 +26,7 @@ pub enum Kind {
     /// Written by the compaction controller.
     LastSnapshotCompactionSucceeded,
     MemberDataConsistent,
+    MemberDataIntact,
     Ready,
     Reconciling,
     RestoreSpaceAvailable,
@@ -48,7 +49,7 @@ pub const BY_STATUS: [Kind; 6] = [
 ];
 
 impl Kind {
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 27] = [
         Self::AllFieldsStored,
         Self::AllMembersReady,
         Self::AllMembersUpdated,
@@ -66,6 +67,7 @@ impl Kind {
         Self::DatabaseSpaceAvailable,
         Self::LastSnapshotCompactionSucceeded,
         Self::MemberDataConsistent,
+        Self::MemberDataIntact,
         Self::Ready,
         Self::Reconciling,
         Self::RestoreSpaceAvailable,
@@ -97,6 +99,7 @@ impl Kind {
             Self::DatabaseSpaceAvailable => "DatabaseSpaceAvailable",
             Self::LastSnapshotCompactionSucceeded => "LastSnapshotCompactionSucceeded",
             Self::MemberDataConsistent => "MemberDataConsistent",
+            Self::MemberDataIntact => "MemberDataIntact",
             Self::Ready => "Ready",
             Self::Reconciling => "Reconciling",
             Self::RestoreSpaceAvailable => "RestoreSpaceAvailable",
@@ -152,6 +155,9 @@ impl Kind {
             Self::LastSnapshotCompactionSucceeded => "the last snapshot compaction succeeded",
             Self::MemberDataConsistent => {
                 "the last hash comparison found no difference between members; absent until the first mismatch"
+            }
+            Self::MemberDataIntact => {
+                "no scan has found the database of a current member corrupt; absent until it is first false"
             }
             Self::Ready => "a majority of the members is ready, so the cluster has quorum",
             Self::Reconciling => "the members do not match the spec yet; absent instead of false",

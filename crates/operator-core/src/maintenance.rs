@@ -4,6 +4,7 @@
 //! a restart and the expiry of a task. The task itself checks the members before each step.
 
 mod conditions;
+mod data_check;
 mod history;
 mod reports;
 mod scheduled;
@@ -12,6 +13,7 @@ mod settings;
 mod tests;
 
 pub use conditions::{Assessment, NO_SPACE_ALARM, diverged_pods};
+pub use data_check::DataCheck;
 pub use history::{Blocker, History, Plan};
 pub use reports::Reports;
 pub use scheduled::{is_scheduled_task, scheduled_task};

@@ -346,7 +346,8 @@ impl Diagnostic for Halt {
     fn remedy(&self) -> String {
         match self {
             Self::SnapshotFailed { .. } => {
-                "fix the backup store, then acknowledge the halt to retry".to_owned()
+                "fix the backup store or the corrupt member, then acknowledge the halt to retry"
+                    .to_owned()
             }
             Self::PutBack {
                 member, version, ..

@@ -3,6 +3,7 @@
 
 mod api_server;
 mod certificates;
+mod corruption;
 mod crashes;
 mod dead_node;
 mod image;

@@ -28,7 +28,8 @@ pub struct Maintenance {
     /// defragmentations. Default: 24h.
     #[schemars(extend("pattern" = DURATION_OR_ZERO))]
     pub defragment_interval: Option<String>,
-    /// Interval at which the members' hashes are compared. 0s disables the comparison. Default: 24h.
+    /// Interval at which the members' hashes are compared and their databases are scanned. 0s disables the schedule.
+    /// Default: 24h.
     #[schemars(extend("pattern" = DURATION_OR_ZERO))]
     pub hash_check_interval: Option<String>,
 }

@@ -6,6 +6,7 @@
 pub(crate) mod backups;
 mod certificates;
 mod cluster;
+mod corruption;
 mod data_loss;
 mod databases;
 mod election;
@@ -40,7 +41,7 @@ pub use self::certificates::{Certificate, Expiry};
 pub use self::cluster::Cluster;
 pub use self::databases::Database;
 pub use self::events::WarningEvent;
-pub use self::finding::{EvidenceSource, Finding, OrderingTask};
+pub use self::finding::{EvidenceSource, Finding, OrderingTask, Repair};
 pub use self::members::Member;
 pub use self::remedy::Act;
 pub use super::role::Role;

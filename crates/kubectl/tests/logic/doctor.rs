@@ -1,6 +1,7 @@
 //! Tests the report of `kubectl druid doctor` for each cluster state. `UPDATE_EXPECT=1` rewrites the golden files.
 #![allow(clippy::unwrap_used, reason = "a test that cannot read fails")]
 
+mod corruption;
 mod overview;
 
 use std::collections::BTreeMap;

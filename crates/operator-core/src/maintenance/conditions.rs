@@ -60,6 +60,7 @@ impl Assessment {
             findings: vec![
                 space(etcd, history, reports, plan),
                 consistency(etcd, reports),
+                integrity(etcd, reports),
                 restore_space(reports),
             ],
             secondary: secondary(reports),
@@ -228,6 +229,20 @@ fn consistency(etcd: &str, reports: &Reports) -> Finding {
         minority.join(", ")
     );
     Finding::new(kind, Truth::False, "HashMismatch", message)
+}
+
+fn integrity(etcd: &str, reports: &Reports) -> Finding {
+    let kind = Kind::MemberDataIntact;
+    let Some(corruption) = reports.describe_corruption() else {
+        let message = "No member reports a corrupt database";
+        return Finding::new(kind, Truth::True, "NoCorruptionFound", message);
+    };
+
+    let message = format!(
+        "A scan found that {corruption}. Restart no member; `kubectl druid doctor {etcd} -n {}` prints the remedy",
+        reports.namespace
+    );
+    Finding::new(kind, Truth::False, "DatabaseCorrupt", message)
 }
 
 /// Returns the pods whose data differs from the majority. The condition `MemberDataConsistent` is the fallback if the

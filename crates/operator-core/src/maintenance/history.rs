@@ -166,10 +166,10 @@ impl History {
         }
         let interval = match reports.pressure() {
             None => None,
-            // Defragmentation transfers leadership, and a diverged leader would be backed up.
+            // Defragmentation transfers leadership, and a diverged or corrupt leader would be backed up.
             Some(Pressure::Fragmented) => settings
                 .defragment_interval
-                .filter(|_| reports.minority().is_none()),
+                .filter(|_| reports.minority().is_none() && reports.corrupt.is_empty()),
             Some(Pressure::NearQuota) => Some(NEAR_QUOTA_INTERVAL),
             Some(Pressure::NoSpace { .. }) => Some(MIN_INTERVAL),
         };

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use druid_sidecar_core::maintenance::comparison::Comparison;
+use druid_sidecar_core::maintenance::integrity::CorruptionReport;
 use druid_sidecar_core::maintenance::prefixes::LargestPrefixes;
 use druid_sidecar_core::maintenance::{
     CopyReport, LeaseAnnotation as _, Pressure, SpaceReport, VolumeReport,
 };
 use druid_upgrade::etcd::member::MemberId;
+use druid_util::lines::excerpt;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 
@@ -22,6 +24,8 @@ pub struct Reports {
     pub(super) namespace: String,
     /// The pods whose volumes are too small.
     pub(super) volumes: Vec<(String, VolumeReport)>,
+    /// The pods whose databases are corrupt.
+    pub(super) corrupt: Vec<(String, CorruptionReport)>,
     /// Each report with the renewal time of its Lease. A former leader that is down cannot withdraw its report.
     pub(super) copies: Vec<(Option<Timestamp>, CopyReport)>,
     pub(super) lacks_secondary_store: bool,
@@ -53,6 +57,13 @@ impl Reports {
                     .volumes
                     .extend(volume.map(|it| (spec.pod(ordinal), it)));
 
+                // An older sidecar does not withdraw the report about the member that it has replaced.
+                if let Some(report) = CorruptionReport::read(annotations)
+                    && holder(lease) == Some(report.member)
+                {
+                    reports.corrupt.push((spec.pod(ordinal), report));
+                }
+
                 let copy = CopyReport::read(annotations);
                 reports
                     .copies
@@ -65,6 +76,27 @@ impl Reports {
     /// Returns the time of the last conclusive hash comparison.
     pub fn compared_at(&self) -> Option<Timestamp> {
         self.comparisons.iter().map(|it| it.at).max()
+    }
+
+    pub fn corrupt_pods(&self) -> impl Iterator<Item = &str> {
+        self.corrupt.iter().map(|(pod, _)| pod.as_str())
+    }
+
+    pub fn has_unreadable_pages(&self) -> bool {
+        self.corrupt
+            .iter()
+            .any(|(_, report)| report.has_unreadable_pages)
+    }
+
+    /// Names each corrupt member with its findings. Returns `None` if there is no such member.
+    pub fn describe_corruption(&self) -> Option<String> {
+        let describe = |(pod, report): &(String, CorruptionReport)| {
+            let findings = excerpt(&report.findings, CorruptionReport::MAX_CHARS);
+            format!("the database of {pod} is corrupt ({findings})")
+        };
+        let members: Vec<_> = self.corrupt.iter().map(describe).collect();
+
+        (!members.is_empty()).then(|| members.join(", and "))
     }
 
     pub fn has_nospace_alarm(&self) -> bool {

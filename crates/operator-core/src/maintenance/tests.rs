@@ -2,6 +2,7 @@
 
 use druid_api::conditions::{Kind, find};
 use druid_api::{Etcd, EtcdStatus, names};
+use druid_sidecar_core::maintenance::integrity::CorruptionReport;
 use druid_sidecar_core::maintenance::{
     CopyReport, Database, LeaseAnnotation as _, SpaceReport, VolumeReport,
 };
@@ -274,13 +275,47 @@ fn assess_leases(status: &mut EtcdStatus, patches: &[Value], has_secondary_store
     (etcd.metadata.namespace, etcd.metadata.uid) = (Some("ns".to_owned()), Some("u".to_owned()));
     let leases = patches.iter().cloned().enumerate().map(|(at, mut lease)| {
         lease["metadata"]["name"] = json!(format!("main-{at}"));
-        lease["spec"] = json!({ "renewTime": format!("2026-01-01T00:00:0{at}.000000Z") });
+        lease["spec"]["renewTime"] = json!(format!("2026-01-01T00:00:0{at}.000000Z"));
         serde_json::from_value(lease).unwrap()
     });
     let mut reports = Reports::of(&Spec::parse(&etcd).unwrap(), &leases.collect::<Vec<_>>());
     reports.lacks_secondary_store &= !has_secondary_store;
     let now = Timestamp::UNIX_EPOCH;
     Assessment::new("main", &History::default(), &reports, Plan::Nothing, now).apply(status, now);
+}
+
+#[test]
+fn corrupt_member_is_named_until_its_lease_has_another_member() {
+    let mut corrupt = CorruptionReport::patch(Some(&CorruptionReport {
+        member: MemberId(0xa1),
+        findings: "revision 7 is missing".to_owned(),
+        lacks_revisions: true,
+        has_unreadable_pages: false,
+    }));
+    let mut status = EtcdStatus::default();
+    assess_leases(&mut status, &[json!({})], false);
+    assert_eq!(find(&status, Kind::MemberDataIntact), None);
+
+    corrupt["spec"]["holderIdentity"] = json!("a1:c:Member");
+    assess_leases(&mut status, &[json!({}), corrupt.clone()], false);
+    let events = crate::status::backup_events(None, &status, None);
+    let [(_, event)] = events.as_slice() else {
+        panic!("{events:?}");
+    };
+    assert!(event.warning && event.reason == "DatabaseCorrupt");
+    assert!(
+        event
+            .message
+            .contains("main-1 is corrupt (revision 7 is missing)"),
+        "{event:?}"
+    );
+
+    corrupt["spec"]["holderIdentity"] = json!("b2:c:Member");
+    assess_leases(&mut status, &[json!({}), corrupt], false);
+    assert_eq!(
+        find(&status, Kind::MemberDataIntact).unwrap().status,
+        "True"
+    );
 }
 
 #[test]

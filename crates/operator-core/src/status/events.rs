@@ -61,7 +61,11 @@ pub fn backup_events(
             event(it, it.status != Truth::True.word()),
         ));
     }
-    for kind in [Kind::DatabaseSpaceAvailable, Kind::MemberDataConsistent] {
+    for kind in [
+        Kind::DatabaseSpaceAvailable,
+        Kind::MemberDataConsistent,
+        Kind::MemberDataIntact,
+    ] {
         events.extend(
             with_new_reason(kind).map(|it| ("Maintenance".to_owned(), event(it, is_false(it)))),
         );

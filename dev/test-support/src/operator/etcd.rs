@@ -63,6 +63,12 @@ struct Ranged {
 struct Nothing {}
 
 #[derive(Clone, PartialEq, prost::Message)]
+struct LeaseGrant {
+    #[prost(int64, tag = "1")]
+    ttl: i64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
 struct Header {
     #[prost(uint64, tag = "2")]
     member_id: u64,
@@ -167,6 +173,13 @@ pub async fn delete(channel: &Channel, key: &str) -> Result<(), Status> {
         range_end: Vec::new(),
     };
     let _: Written = call(channel, "/etcdserverpb.KV/DeleteRange", request).await?;
+    Ok(())
+}
+
+/// Grants a lease that outlasts any test.
+pub async fn grant_lease(channel: &Channel) -> Result<(), Status> {
+    let request = LeaseGrant { ttl: 86_400 };
+    let _: Written = call(channel, "/etcdserverpb.Lease/LeaseGrant", request).await?;
     Ok(())
 }
 

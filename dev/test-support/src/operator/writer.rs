@@ -102,13 +102,26 @@ impl Writer {
         self.finish_but(None);
     }
 
+    /// Like [`Self::finish`], and returns the value of each acknowledged write.
+    pub fn finish_and_list(self) -> BTreeMap<String, String> {
+        let written = self.stop_and_verify(None).into_iter();
+        written.map(|(key, (value, _))| (key, value)).collect()
+    }
+
     /// The last key that was tried.
     pub fn last(&self) -> String {
         key(self.tried.load(Ordering::Relaxed))
     }
 
     /// Like [`Self::finish`], but tolerates the loss of writes after the given revision, up to the given key.
-    pub fn finish_but(mut self, given_up: Option<&(i64, String)>) {
+    pub fn finish_but(self, given_up: Option<&(i64, String)>) {
+        self.stop_and_verify(given_up);
+    }
+
+    fn stop_and_verify(
+        mut self,
+        given_up: Option<&(i64, String)>,
+    ) -> BTreeMap<String, (String, i64)> {
         let given_up = |key: &String, at: i64| {
             given_up.is_some_and(|(revision, last)| at > *revision && key <= last)
         };
@@ -125,6 +138,7 @@ impl Writer {
             .filter(|(key, (value, _))| there.get(*key) != Some(value))
             .collect();
         assert!(lost.is_empty(), "of {}: {lost:?}", written.len());
+        written
     }
 }
 

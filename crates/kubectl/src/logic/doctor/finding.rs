@@ -2,6 +2,7 @@
 
 use druid_api::conditions::Kind;
 use druid_api::{Condition, Time};
+use druid_backup_core::timeline::TimelineId;
 use druid_operator_core::etcds::risks::Risk;
 use druid_operator_core::ops_task::Maintenance;
 use druid_operator_core::render::SpecError;
@@ -39,6 +40,8 @@ pub enum EvidenceSource {
     Secret(String),
     #[error("a sidecar's access check of the backup store")]
     Store,
+    #[error("the sidecars' scans, as reported in the member Leases")]
+    Scan,
     #[error("EtcdOpsTask {0}")]
     Task(String),
 }
@@ -87,6 +90,14 @@ pub enum Finding {
     /// The CORRUPT alarm is active: the members' data is inconsistent.
     #[error("the CORRUPT alarm is active: the members' data is inconsistent")]
     Corrupt,
+    /// A sidecar's scan has found the database of its member corrupt.
+    #[error("{says}")]
+    MemberCorrupt {
+        says: String,
+        repair: Repair,
+        /// Whether an upgrade has halted, or may halt during the repair.
+        may_halt_upgrade: bool,
+    },
     /// The scheduled hash comparison has found members with different data.
     #[error("{says}")]
     DataDiverged {
@@ -404,6 +415,7 @@ impl Finding {
         match self {
             Self::QuorumLost { .. } => "QuorumLost",
             Self::Corrupt => "AlarmCorrupt",
+            Self::MemberCorrupt { .. } => "MemberCorrupt",
             Self::DataDiverged { .. } => "DataDiverged",
             Self::DataLost { .. } => "DataLost",
             Self::CorruptDataReplaced { .. } => "CorruptDataReplaced",
@@ -507,6 +519,7 @@ impl Finding {
             }
             Self::QuorumLost { .. }
             | Self::Corrupt
+            | Self::MemberCorrupt { .. }
             | Self::DataDiverged { .. }
             | Self::DatabaseFull(_)
             | Self::RestoreTestFailed(_)
@@ -597,6 +610,28 @@ impl From<Risk> for Finding {
             Risk::LocalStoreOnSeveralNodes => Self::LocalStoreOnSeveralNodes(risk),
         }
     }
+}
+
+/// How a cluster with a corrupt member gets intact data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Repair {
+    /// The other members are a quorum, so these pods are replaced.
+    Replace(Vec<String>),
+    /// As [`Self::Replace`], for members that no task can reach.
+    ReplaceExternal,
+    /// The latest state of the backups is restored.
+    Restore {
+        /// Unknown while no sidecar takes snapshots.
+        timeline: Option<TimelineId>,
+        /// Whether the task may be unable to back up the writes that it admits until etcd stops.
+        needs_write_stop: bool,
+    },
+    /// Too few members are intact, and there is no backup store.
+    Export,
+    /// A restore or a recovery is already replacing the data.
+    AwaitTask,
+    /// The reports are unreadable, or no command applies.
+    Unknown,
 }
 
 /// The task that wrote a recovery instruction.

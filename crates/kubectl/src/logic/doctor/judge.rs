@@ -18,6 +18,7 @@ use kube_core::ResourceExt as _;
 
 use super::backups::backups;
 use super::cluster::cluster;
+use super::corruption::CorruptionInputs;
 use super::finding::{EvidenceSource, Finding};
 use super::members::{Member, live_state, members};
 use super::remedy::Target;
@@ -119,11 +120,16 @@ impl Judge {
         self.record(election::check(&observed.election_leases, now));
         self.operator(etcd, status);
         if report.replicas > 0 {
-            self.check_conditions(
+            let reports = maintenance_reports(observed, etcd);
+            let corruption = CorruptionInputs {
+                etcd,
                 status,
-                &maintenance_reports(observed, etcd),
-                &report.cluster.alarms,
-            );
+                leases: &observed.leases,
+                reports: &reports,
+                report,
+            };
+            self.found.extend(corruption.finding());
+            self.check_conditions(status, &reports, &report.cluster.alarms);
             self.cluster(status, report);
             self.check_blocked_join(observed, report);
             self.members(etcd, report);
@@ -237,11 +243,17 @@ impl Judge {
             ))
         };
         if let Some((says, how)) = failed(Kind::MemberDataConsistent) {
-            let pods = diverged_pods(reports, status)
-                .into_iter()
-                .map(str::to_owned)
+            let diverged = diverged_pods(reports, status);
+
+            // `MemberCorrupt` already has the remedy for its members, which must not be replaced twice.
+            let pods: Vec<_> = diverged
+                .iter()
+                .filter(|pod| reports.corrupt_pods().all(|corrupt| corrupt != **pod))
+                .map(|pod| (*pod).to_owned())
                 .collect();
-            self.add(Finding::DataDiverged { says, pods }, how);
+            if diverged.is_empty() || !pods.is_empty() {
+                self.add(Finding::DataDiverged { says, pods }, how);
+            }
         }
         if let Some((why, (_, how))) = not_started(status).zip(failed(Kind::AllMembersReady)) {
             self.add(Finding::MemberNotStarted(why.to_owned()), how);

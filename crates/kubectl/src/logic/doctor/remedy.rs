@@ -2,6 +2,7 @@
 
 use druid_api::names;
 use druid_api::own_fields::INSTALL_CRDS;
+use druid_backup_core::timeline::TimelineId;
 use druid_operator_core::ops_task::{CompactionTarget, Maintenance};
 use druid_sidecar_core::recovery::{INSTRUCTION, Order, REPORT};
 use druid_upgrade::etcd::cluster::AlarmKind;
@@ -11,7 +12,7 @@ use druid_upgrade::refusal::Refusal;
 use druid_util::duration::GoDuration;
 use serde::Serialize;
 
-use super::finding::{Finding, OrderingTask};
+use super::finding::{Finding, OrderingTask, Repair};
 
 /// One step of a remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -50,6 +51,8 @@ const PUBLIC_STORE_REMEDY: &str =
     "remove public access from the bucket and its objects, then rotate every secret stored in etcd";
 const WIDE_CREDENTIALS_REMEDY: &str =
     "limit the credentials to list, read, write and delete permissions on the backup bucket";
+
+const CORRUPTION_RUNBOOK: &str = "docs/runbooks/corrupt-member.md";
 
 /// Returns the same remedy as the upgrade preflight.
 fn alarm(kind: AlarmKind) -> String {
@@ -163,6 +166,74 @@ impl Target<'_> {
         let say = "restart no member, and replace the member whose data differs; the task is rejected unless the others \
                    agree, and it clears a CORRUPT alarm";
         pods.iter().map(|pod| self.replace(say, pod)).collect()
+    }
+
+    fn corrupt(self, repair: &Repair, may_halt_upgrade: bool) -> Vec<Act> {
+        let mut all = match repair {
+            Repair::Replace(pods) => {
+                let say = "restart no member, and replace the corrupt member; this deletes its PVC";
+                pods.iter().map(|pod| self.replace(say, pod)).collect()
+            }
+            Repair::ReplaceExternal => vec![only(
+                "restart no other member; remove the corrupt member, empty its data directory and add it again",
+            )],
+            Repair::Restore {
+                timeline,
+                needs_write_stop,
+            } => self.restore_latest_state(*timeline, *needs_write_stop),
+            Repair::AwaitTask => {
+                vec![self.follow_tasks("a task is replacing the data; follow the task")]
+            }
+            Repair::Export => return self.export_keys(),
+            Repair::Unknown => vec![only(format!(
+                "restart no member, and follow {CORRUPTION_RUNBOOK}"
+            ))],
+        };
+
+        if may_halt_upgrade {
+            let acknowledge = self.druid("upgrade acknowledge", "");
+            all.push(run(
+                "then resume the upgrade, if it has halted",
+                acknowledge,
+            ));
+        }
+        all
+    }
+
+    fn restore_latest_state(
+        self,
+        timeline: Option<TimelineId>,
+        needs_write_stop: bool,
+    ) -> Vec<Act> {
+        let mut all = Vec::new();
+        if needs_write_stop {
+            all.push(only(
+                "stop the clients' writes, or the restore can lose the last ones",
+            ));
+        }
+        if timeline.is_none() {
+            all.push(run("find the current timeline", self.druid("backups", "")));
+        }
+
+        let timeline = timeline.map_or("TIMELINE".to_owned(), |id| id.to_string());
+        all.push(run(
+            "restart no member, and restore the latest state from the intact backups; etcd is unavailable meanwhile",
+            self.druid("restore", &format!("--timeline {timeline} --confirm --wait")),
+        ));
+        all
+    }
+
+    /// A scale-out would copy the corrupt database, and adding a store restarts the members.
+    fn export_keys(self) -> Vec<Act> {
+        vec![
+            run(
+                "there is no backup to restore, and a restart can lose all data; pause upgrades and rolling updates",
+                self.druid("upgrade pause", ""),
+            ),
+            only(format!(
+                "copy the keys that you need to a new Etcd while etcd still serves; see {CORRUPTION_RUNBOOK}"
+            )),
+        ]
     }
 
     fn split_cluster(self) -> Vec<Act> {
@@ -385,6 +456,7 @@ impl Finding {
             Self::QuorumLost { down, wanted, .. } => of.quorum(down, *wanted),
             Self::MemberNotStarted(_) => vec![run("apply the reported remedy; if the pod runs, its sidecar logs have details", of.sidecar_logs())],
             Self::Corrupt => of.diverged(&["POD".to_owned()]),
+            Self::MemberCorrupt { repair, may_halt_upgrade, .. } => of.corrupt(repair, *may_halt_upgrade),
             Self::DataDiverged { pods, .. } => of.diverged(pods),
             Self::DatabaseFull(_) => vec![of.quota(), of.compact("or delete keys, then compact and defragment"), of.usage()],
             Self::UnknownAlarm => vec![only(alarm(AlarmKind::Unknown))],

@@ -5,10 +5,12 @@ use druid_api::conditions::{Kind, Truth, find};
 use druid_common::clock::now;
 use druid_operator_core::etcds::is_progressing;
 use druid_operator_core::maintenance::{
-    Assessment, Blocker, History, Plan, Reports, Settings, is_scheduled_task, scheduled_task,
+    Assessment, Blocker, DataCheck, History, Plan, Reports, Settings, is_scheduled_task,
+    scheduled_task,
 };
 use druid_operator_core::ops_task::Task;
 use druid_operator_core::render::SpecError;
+use druid_sidecar_core::maintenance::trigger::DataCheckRequest;
 use druid_sidecar_core::maintenance::{DefragmentRequest, LeaseAnnotation, SpaceReport};
 use druid_sidecar_core::shared::Shared;
 use druid_upgrade::Step;
@@ -75,8 +77,9 @@ pub(crate) async fn maintain(
 
     let configured =
         annotate_members(apis, view, leases, history.monitor_settings(&settings)).await;
+    let requested = request_data_check(apis, view, leases, update).await;
     let mut assessment = Assessment::new(&view.key.name, &history, &reports, plan, now());
-    if let Err(error) = result.and(configured).and(scheduled) {
+    if let Err(error) = result.and(configured).and(scheduled).and(requested) {
         tracing::warn!(%error, "automatic maintenance failed; retrying");
         assessment.retry(now());
     }
@@ -124,6 +127,22 @@ async fn accept_defragment_request(
         return Ok(());
     }
     create_owned_task(apis, scheduled_task(spec, request)).await
+}
+
+async fn request_data_check(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+    leases: &mut [Lease],
+    update: Option<&Step>,
+) -> Result<(), ApiError> {
+    let request = match DataCheck::after(update) {
+        DataCheck::Request => Some(DataCheckRequest {
+            attempt: view.attempt(),
+        }),
+        DataCheck::Keep => return Ok(()),
+        DataCheck::Withdraw => None,
+    };
+    annotate_members(apis, view, leases, request).await
 }
 
 async fn follow_maintenance_task(

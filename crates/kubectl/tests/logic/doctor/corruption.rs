@@ -1,0 +1,124 @@
+//! Tests the remedy for a corrupt member in each kind of cluster.
+
+use druid_sidecar_core::backup_report::STANDING;
+use druid_sidecar_core::maintenance::LeaseAnnotation as _;
+use druid_sidecar_core::maintenance::integrity::CorruptionReport;
+
+use super::*;
+
+const RESTORE: &str = "kubectl druid restore main -n shoot --timeline 2-9f3c01ab --confirm --wait";
+
+fn corruption() -> CorruptionReport {
+    CorruptionReport {
+        member: MemberId(1),
+        findings: "the record of revision 7 cannot be decoded".to_owned(),
+        lacks_revisions: false,
+        has_unreadable_pages: false,
+    }
+}
+
+/// Returns the report on `etcd`, whose first members are corrupt.
+fn diagnose_with(etcd: Value, corrupt: &[CorruptionReport]) -> Report {
+    let mut leases = leases([3, 5, 8], 41);
+    let standing = json!({ "timeline": "2-9f3c01ab", "reason": "Restore" });
+    leases[0]["metadata"]["annotations"][STANDING] = json!(standing.to_string());
+    for (ordinal, report) in corrupt.iter().enumerate() {
+        annotate(&mut leases[ordinal], &CorruptionReport::patch(Some(report)));
+    }
+
+    let seen = DoctorInputs {
+        etcd: EtcdObject::from(etcd),
+        leases: found(leases),
+        ..healthy()
+    };
+    diagnose(&seen, now())
+}
+
+/// Returns the command of each step, or its text if it has no command.
+fn steps(report: &Report) -> Vec<&str> {
+    let finding = &report.findings[0];
+    assert_eq!(finding.code, "MemberCorrupt");
+    assert!(finding.what.contains("main-0 is corrupt"), "{finding:?}");
+
+    let steps = finding.remedy.iter();
+    steps
+        .map(|step| step.command.as_deref().unwrap_or(&step.say))
+        .collect()
+}
+
+fn single() -> Value {
+    let mut etcd = etcd();
+    etcd["spec"]["replicas"] = json!(1);
+    etcd
+}
+
+fn with_condition(mut etcd: Value, kind: &str, message: &str) -> Value {
+    let conditions = etcd["status"]["conditions"].as_array_mut().unwrap();
+    conditions.push(condition(kind, "False", "Reason", message));
+    etcd
+}
+
+#[test]
+fn member_with_intact_peers_is_replaced_once() {
+    let diverged = "Members whose data differs from the majority: main-0; replace it";
+    let etcd = with_condition(etcd(), "MemberDataConsistent", diverged);
+
+    let report = diagnose_with(etcd, &[corruption()]);
+    assert_eq!(codes(&report), ["MemberCorrupt"]);
+    assert_eq!(
+        steps(&report),
+        ["kubectl druid replace main main-0 -n shoot --wait"]
+    );
+}
+
+#[test]
+fn single_member_is_restored_and_its_halted_upgrade_is_resumed() {
+    assert_eq!(steps(&diagnose_with(single(), &[corruption()])), [RESTORE]);
+
+    let mut halted = single();
+    halted["status"]["upgrade"] = json!({ "phase": "Blocked", "reason": "SnapshotFailed" });
+    assert_eq!(
+        steps(&diagnose_with(halted, &[corruption()])),
+        [RESTORE, "kubectl druid upgrade acknowledge main -n shoot"]
+    );
+}
+
+#[test]
+fn writes_stop_first_if_the_restore_could_lose_them() {
+    let unreadable = CorruptionReport {
+        has_unreadable_pages: true,
+        ..corruption()
+    };
+    for report in [
+        diagnose_with(single(), &[unreadable]),
+        diagnose_with(etcd(), &[corruption(), corruption()]),
+    ] {
+        let steps = steps(&report);
+        assert!(steps[0].starts_with("stop the clients"), "{steps:?}");
+        assert_eq!(steps[1..], [RESTORE]);
+    }
+}
+
+#[test]
+fn single_member_without_a_store_is_neither_replaced_nor_restored() {
+    let mut etcd = single();
+    etcd["spec"]["backup"]["store"] = Value::Null;
+
+    let report = diagnose_with(etcd, &[corruption()]);
+    let steps = steps(&report);
+    assert_eq!(steps[0], "kubectl druid upgrade pause main -n shoot");
+    assert!(steps[1].starts_with("copy the keys"), "{steps:?}");
+}
+
+#[test]
+fn condition_names_the_member_if_the_leases_are_unreadable() {
+    let message = "A scan found that the database of main-0 is corrupt";
+    let seen = DoctorInputs {
+        etcd: EtcdObject::from(with_condition(etcd(), "MemberDataIntact", message)),
+        leases: Lookup::Unknown("forbidden".to_owned()),
+        ..healthy()
+    };
+
+    let report = diagnose(&seen, now());
+    assert!(steps(&report)[0].ends_with("docs/runbooks/corrupt-member.md"));
+}

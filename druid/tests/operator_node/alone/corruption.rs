@@ -1,0 +1,185 @@
+//! One record of the leader is corrupt when the feature gate is enabled. No member restarts, `doctor` names the leader, and
+//! its remedy leads to an upgrade and a rollback without a lost write.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use druid_common::files::read_at::FileAt;
+use druid_etcd_format::bolt;
+use druid_etcd_format::mvcc::{KeyValue, bucket};
+use serde_json::{Value, json};
+
+use crate::operator_node::docs::Shell;
+use crate::operator_node::recovery::{leader, volume};
+use test_support::damage::{Damage, Layout};
+use test_support::operator::etcd::{self, Address};
+use test_support::operator::namespace::{Namespace, condition, text};
+use test_support::operator::writer::Writer;
+use test_support::operator::{NEW, OLD, Operator};
+
+/// The phase and the reason with which an upgrade stops.
+type Stop = [&'static str; 2];
+
+const REFUSED: Stop = ["Refused", "HashMismatch"];
+const HALTED: Stop = ["Blocked", "SnapshotFailed"];
+
+/// Creates an Etcd that follows the feature gate, and has an intact full snapshot.
+fn start(ns: &Namespace, replicas: u8) -> Writer {
+    let mut spec = ns.spec("main");
+    spec.as_object_mut().unwrap().remove("upgrade");
+    spec["replicas"] = json!(replicas);
+    spec["etcd"]["heartbeatDuration"] = json!("2s");
+    ns.ready("main", &spec);
+    ns.until("main", "is backed up", |it| {
+        (condition(it, "BackupReady") == "True").then_some(())
+    });
+
+    // These keys and leases fill several pages, which later writes do not change.
+    let address = Address::plain(ns.client("main"));
+    etcd::block(async {
+        let channel = address.channel();
+        for number in 0..60 {
+            let key = format!("cold/{number}");
+            etcd::put(&channel, &key, &"v".repeat(900)).await.unwrap();
+        }
+        for _ in 0..100 {
+            etcd::grant_lease(&channel).await.unwrap();
+        }
+    });
+
+    // Only a record that nothing reads can be corrupt without crashing etcd, so the backup must have it first.
+    Shell::new(ns).run("kubectl druid snapshot main --delta --wait", 0);
+    Writer::start(address)
+}
+
+fn corrupt_key(database: &Path) {
+    Damage::Record.apply(database);
+}
+
+/// The members' hashes do not cover leases.
+fn corrupt_lease(database: &Path) {
+    let layout = Layout::of(&fs::read(database).unwrap());
+    let leaf = layout.bucket(bucket::LEASE).last().unwrap();
+    let first_tag = leaf.elements[0].value.start as u64;
+
+    let file = File::options().write(true).open(database).unwrap();
+    file.write_all_at(&[0x0b], first_tag).unwrap();
+}
+
+/// Returns the commands that `doctor` prints for the corrupt member.
+fn remedy(shell: &Shell, pod: &str) -> Vec<String> {
+    let report = shell.output("kubectl druid doctor main -o json || test $? = 3");
+    let report: Value = serde_json::from_str(&report).unwrap();
+
+    let finding = &report["findings"][0];
+    assert_eq!(finding["code"], "MemberCorrupt");
+    assert!(text(&finding["what"]).contains(&format!("of {pod} is corrupt")));
+
+    let steps = finding["remedy"].as_array().unwrap();
+    steps.iter().map(|step| text(&step["command"])).collect()
+}
+
+/// Restores the store outside the cluster, and returns the value of each key.
+fn restored_keys(ns: &Namespace, shell: &Shell) -> BTreeMap<String, String> {
+    shell.run("kubectl druid snapshot main --delta --wait", 0);
+    let prefix = text(&ns.spec("main")["backup"]["store"]["prefix"]);
+    let store = ns.bucket("main").join(prefix);
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    let restore = format!(
+        "druid restore {} --data-dir {}",
+        store.display(),
+        data.display()
+    );
+    shell.run(&restore, 0);
+
+    let mut keys = BTreeMap::new();
+    let database = FileAt::open(&data.join("member/snap/db")).unwrap();
+    let walked = bolt::walk(database, |row| {
+        if row.bucket == bucket::KEY {
+            let record = KeyValue::decode(row.value).unwrap();
+            let [key, value] = [record.key, record.value].map(String::from_utf8_lossy);
+            keys.insert(key.into_owned(), value.into_owned());
+        }
+        Ok::<_, Infallible>(())
+    });
+    walked.unwrap();
+    keys
+}
+
+fn remedy_of_doctor_repairs_the_leader(
+    namespace: &'static str,
+    replicas: u8,
+    corrupt_record: fn(&Path),
+    stopped: Stop,
+) {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _alone = Operator::alone();
+    let ns = Namespace::new(operator, namespace);
+    let (writer, shell) = (start(&ns, replicas), Shell::new(&ns));
+
+    let (corrupt, pods) = (leader(&ns), ns.pods("main"));
+    corrupt_record(&volume(&ns, &corrupt).join("new.etcd/member/snap/db"));
+    ns.operator.install(true);
+
+    ns.until("main", "stops the upgrade and reports the member", |it| {
+        let upgrade = &it["status"]["upgrade"];
+        let has_stopped = upgrade["phase"] == stopped[0] && upgrade["reason"] == stopped[1];
+        (has_stopped && condition(it, "MemberDataIntact") == "False").then_some(())
+    });
+    assert!(
+        ns.await_event("Warning", "DatabaseCorrupt")
+            .to_string()
+            .contains(&corrupt)
+    );
+    writer.await_more();
+    assert_eq!(ns.pods("main"), pods);
+
+    for command in remedy(&shell, &corrupt) {
+        shell.run(&command, 0);
+    }
+    ns.await_release("main", NEW);
+    assert_eq!(ns.versions("main", None), [NEW.to_owned()].into());
+    assert_eq!(condition(&ns.etcd("main"), "MemberDataIntact"), "True");
+
+    ns.operator.install(false);
+    ns.await_release("main", OLD);
+    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
+
+    let written = writer.finish_and_list();
+    let restored = restored_keys(&ns, &shell);
+    let lost: Vec<_> = written
+        .iter()
+        .filter(|(key, value)| restored.get(*key) != Some(value))
+        .collect();
+    assert!(lost.is_empty(), "of {}: {lost:?}", written.len());
+    assert_eq!(
+        restored
+            .keys()
+            .filter(|key| key.starts_with("cold/"))
+            .count(),
+        60
+    );
+}
+
+#[test]
+fn corrupt_single_member_is_restored_before_the_upgrade() {
+    remedy_of_doctor_repairs_the_leader("corrupt-single", 1, corrupt_key, HALTED);
+}
+
+#[test]
+#[ignore = "slow: a replacement, an upgrade and a rollback of three members"]
+fn leader_with_a_corrupt_key_is_replaced_before_the_upgrade() {
+    remedy_of_doctor_repairs_the_leader("corrupt-key", 3, corrupt_key, REFUSED);
+}
+
+#[test]
+#[ignore = "slow: a replacement, an upgrade and a rollback of three members"]
+fn leader_with_a_corrupt_lease_is_replaced_before_the_upgrade() {
+    remedy_of_doctor_repairs_the_leader("corrupt-lease", 3, corrupt_lease, HALTED);
+}
