@@ -21,7 +21,7 @@ use druid_etcd_format::offline_hash::hash_kv;
 use druid_upgrade::etcd::member::MemberId;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::live_database::{LiveReadError, MIN_PAUSED_BYTES, Transaction};
+use super::live_database::{LiveReadError, MIN_PAUSED_BYTES, TURN, Transaction};
 use super::{Client, Error, HashKv, Kind, MemberStatus};
 
 /// The sidecar's route for [`Client::hash`]. Its parameters are `member` and `revision`.
@@ -174,12 +174,13 @@ async fn hash_file(
     let compacted = || NoHash::Member(Kind::Compacted(None));
     let at = Revision::new(revision).ok_or_else(compacted)?;
 
+    let _turn = TURN.lock().await;
     let transaction = Transaction::begin(client, deadline).await?;
-    let hashed = transaction.read_file(path, move |view| hash_kv(view, at));
-    let found = hashed
-        .await?
-        .map_err(|error| NoHash::Hasher(format!("{}: {error}", path.display())))?
-        .ok_or_else(compacted)?;
+    let hashed = transaction.read_file(path, move |database| {
+        database.prefetch()?;
+        Ok(hash_kv(database, at)?)
+    });
+    let found = hashed.await?.ok_or_else(compacted)?;
 
     Ok(HashKv {
         hash: found.hash,

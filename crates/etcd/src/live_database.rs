@@ -1,4 +1,4 @@
-//! Reads the database of a running member, for a hash or a scan.
+//! Reads the database of a running member, for a hash, a scan or its origin.
 //!
 //! A snapshot stream holds a read transaction until its last byte is sent, and bbolt neither changes nor reuses the
 //! pages of an open transaction. The stream begins with the meta pages of that transaction. While the stream is paused,
@@ -22,7 +22,7 @@ use druid_etcd_format::scan::{Findings, scan};
 use druid_etcd_format::snapshot_file::{Database, Extent, SnapshotDamage, Trailer};
 use thiserror::Error;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::Mutex;
 use tokio::task::{JoinError, spawn_blocking};
 
 use crate::data_dir::DataDir;
@@ -34,18 +34,21 @@ pub(crate) const MIN_PAUSED_BYTES: u64 = 8 << 20;
 const UNBUFFERED_BYTES: u64 = 4 * STREAM_WINDOW_BYTES as u64;
 const PREFETCH_BYTES: usize = 256 << 10;
 
-/// A process reads one database at a time, which bounds its memory and the load on the volume.
-static TURN: Mutex<()> = Mutex::const_new(());
+/// A process hashes or scans one database at a time, which bounds its memory and the load on the volume.
+pub(crate) static TURN: Mutex<()> = Mutex::const_new(());
 
-/// Why the database could not be read. No variant implies that the database is corrupt.
+/// An error of the file, or of the code that reads it.
+type FileError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Why the database could not be read.
 #[derive(Debug, Error)]
 pub enum LiveReadError {
     #[error(transparent)]
     Etcd(#[from] Error),
     #[error("{}: {source}", path.display())]
-    File { path: PathBuf, source: io::Error },
-    #[error("the database has shrunk")]
-    Shrunk,
+    File { path: PathBuf, source: FileError },
+    #[error("the database is too small for a paused snapshot stream")]
+    TooSmall,
     #[error("the snapshot stream is incomplete: {0}")]
     Stream(#[from] SnapshotDamage),
     #[error(transparent)]
@@ -53,10 +56,10 @@ pub enum LiveReadError {
 }
 
 impl LiveReadError {
-    fn at(path: &Path) -> impl Fn(io::Error) -> Self + Copy {
+    fn at<E: Into<FileError>>(path: &Path) -> impl Fn(E) -> Self + Copy {
         move |source| Self::File {
             path: path.to_owned(),
-            source,
+            source: source.into(),
         }
     }
 }
@@ -68,14 +71,18 @@ impl Client {
         dir: &DataDir,
         deadline: Duration,
     ) -> Result<Findings, LiveReadError> {
+        let _turn = TURN.lock().await;
         let transaction = Transaction::begin(self, deadline).await?;
         if transaction.database_bytes() < MIN_PAUSED_BYTES {
             return transaction.scan_copy(dir.same_volume()).await;
         }
 
         let path = dir.database();
-        let scanned = transaction.read_file(&path, scan).await?;
-        Ok(scanned.map_err(LiveReadError::at(&path))?.findings)
+        let findings = transaction.read_file(&path, |database| {
+            database.prefetch()?;
+            Ok(scan(database)?.findings)
+        });
+        findings.await
     }
 }
 
@@ -85,12 +92,10 @@ pub(crate) struct Transaction {
     /// The beginning of the stream.
     head: Vec<u8>,
     deadline: Duration,
-    _turn: MutexGuard<'static, ()>,
 }
 
 impl Transaction {
     pub(crate) async fn begin(client: &Client, deadline: Duration) -> Result<Self, Error> {
-        let turn = TURN.lock().await;
         let mut stream = client.snapshot(deadline).await?;
 
         let mut head = Vec::new();
@@ -104,7 +109,6 @@ impl Transaction {
             stream,
             head,
             deadline,
-            _turn: turn,
         })
     }
 
@@ -116,15 +120,23 @@ impl Transaction {
     pub(crate) async fn read_file<T: Send + 'static>(
         mut self,
         path: &Path,
-        read: impl FnOnce(FileView) -> T + Send + 'static,
+        read: impl FnOnce(FileView) -> Result<T, FileError> + Send + 'static,
     ) -> Result<T, LiveReadError> {
-        let caller = Arc::new(());
-        let waiting = Arc::downgrade(&caller);
+        if self.stream.remaining() <= UNBUFFERED_BYTES {
+            return Err(LiveReadError::TooSmall);
+        }
+
+        let waiting = Arc::new(());
+        let caller = Arc::downgrade(&waiting);
         let head = std::mem::take(&mut self.head);
-        let file = path.to_owned();
+        let database = path.to_owned();
 
         // A defragmentation replaces the file, but not during a transaction, so the file is opened only now.
-        let result = spawn_blocking(move || FileView::open(&file, head, waiting).map(read)).await?;
+        let result = spawn_blocking(move || {
+            let file = FileAt::open(&database)?;
+            read(FileView { head, file, caller })
+        })
+        .await?;
 
         self.require_still_open().await?;
         result.map_err(LiveReadError::at(path))
@@ -138,7 +150,7 @@ impl Transaction {
 
             // etcd may have ended the transaction before the last chunks were received.
             if chunk.is_none() || self.stream.remaining() <= UNBUFFERED_BYTES {
-                return Err(LiveReadError::Shrunk);
+                return Err(LiveReadError::TooSmall);
             }
         }
         Ok(())
@@ -151,7 +163,7 @@ impl Transaction {
         let runtime = Handle::current();
 
         spawn_blocking(move || {
-            let failed = LiveReadError::at(&directory);
+            let failed = LiveReadError::at::<io::Error>(&directory);
             let mut copy = Scratch::new(&directory, Volume::Idle).map_err(failed)?;
             let mut trailer = Trailer::new();
 
@@ -180,13 +192,12 @@ pub(crate) struct FileView {
 
 impl FileView {
     /// Reads the file sequentially into the page cache, because a walk visits the pages in any order.
-    fn open(path: &Path, head: Vec<u8>, caller: Weak<()>) -> io::Result<Self> {
-        let file = FileAt::open(path)?;
-        let (view, mut buffer) = (Self { head, file, caller }, vec![0; PREFETCH_BYTES]);
-        for block in 0..view.size() / PREFETCH_BYTES as u64 {
-            view.read_at(block * PREFETCH_BYTES as u64, &mut buffer)?;
+    pub(crate) fn prefetch(&self) -> io::Result<()> {
+        let mut buffer = vec![0; PREFETCH_BYTES];
+        for block in 0..self.size() / PREFETCH_BYTES as u64 {
+            self.read_at(block * PREFETCH_BYTES as u64, &mut buffer)?;
         }
-        Ok(view)
+        Ok(())
     }
 }
 

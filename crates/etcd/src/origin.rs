@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use druid_backup_core::origin::Origin;
 
-use super::hashing::{Hasher, NoHash, live_file};
+use super::hashing::Hasher;
 use super::http::Process;
+use super::live_database::{LiveReadError, Transaction};
 use super::{Client, Error, Kind};
 
 /// Without the metrics, the search runs again, so a slow response must not delay it for long.
@@ -26,9 +27,9 @@ impl Client {
         if let Some(Hasher::File(path)) = self.hasher.as_deref() {
             match self.origin_in_file(path, deadline).await {
                 Ok(origin) => return Ok(origin),
-                Err(NoHash::Member(kind)) => return Err(self.error("Snapshot", kind)),
+                Err(LiveReadError::Etcd(error)) => return Err(error),
                 // The file is unreadable, or so small that the stream cannot hold its transaction open.
-                Err(NoHash::Hasher(_)) => {}
+                Err(_) => {}
             }
         }
 
@@ -54,11 +55,11 @@ impl Client {
         &self,
         path: &Path,
         deadline: Duration,
-    ) -> Result<Option<Origin>, NoHash> {
-        live_file::read(self, path, deadline, |database| {
-            Ok(Origin::of_database(database)?)
-        })
-        .await
+    ) -> Result<Option<Origin>, LiveReadError> {
+        let transaction = Transaction::begin(self, deadline).await?;
+        transaction
+            .read_file(path, |database| Ok(Origin::of_database(database)?))
+            .await
     }
 
     async fn origin_in_stream(&self, deadline: Duration) -> Result<Option<Origin>, Error> {

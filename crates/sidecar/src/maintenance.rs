@@ -17,7 +17,7 @@ use druid_etcd::MemberStatus;
 use druid_etcd::data_dir::DataDir;
 use druid_sidecar_core::lease::annotate;
 use druid_sidecar_core::maintenance::comparison::Comparison;
-use druid_sidecar_core::maintenance::integrity::CorruptionReport;
+use druid_sidecar_core::maintenance::integrity::ScanReport;
 use druid_sidecar_core::maintenance::prefixes::LargestPrefixes;
 use druid_sidecar_core::maintenance::trigger::{DataCheckRequest, Trigger, slot};
 use druid_sidecar_core::maintenance::{
@@ -99,7 +99,7 @@ impl Monitor {
     /// Adds the reports to a heartbeat. Whatever this process does not know yet stays as it is in the Lease.
     pub(super) async fn report(&self, status: &MemberStatus, heartbeat: &mut Value) {
         if let Ok(corruption) = integrity::report(&self.dir, status.id).await {
-            annotate(heartbeat, &CorruptionReport::patch(corruption.as_ref()));
+            annotate(heartbeat, &ScanReport::patch(corruption.as_ref()));
         }
 
         let copy = self

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use druid_sidecar_core::maintenance::comparison::Comparison;
-use druid_sidecar_core::maintenance::integrity::CorruptionReport;
+use druid_sidecar_core::maintenance::integrity::ScanReport;
 use druid_sidecar_core::maintenance::prefixes::LargestPrefixes;
 use druid_sidecar_core::maintenance::{
     CopyReport, LeaseAnnotation as _, Pressure, SpaceReport, VolumeReport,
@@ -25,7 +25,7 @@ pub struct Reports {
     /// The pods whose volumes are too small.
     pub(super) volumes: Vec<(String, VolumeReport)>,
     /// The pods whose databases are corrupt.
-    pub(super) corrupt: Vec<(String, CorruptionReport)>,
+    pub(super) corrupt: Vec<(String, ScanReport)>,
     /// Each report with the renewal time of its Lease. A former leader that is down cannot withdraw its report.
     pub(super) copies: Vec<(Option<Timestamp>, CopyReport)>,
     pub(super) lacks_secondary_store: bool,
@@ -58,7 +58,7 @@ impl Reports {
                     .extend(volume.map(|it| (spec.pod(ordinal), it)));
 
                 // An older sidecar does not withdraw the report about the member that it has replaced.
-                if let Some(report) = CorruptionReport::read(annotations)
+                if let Some(report) = ScanReport::read(annotations)
                     && holder(lease) == Some(report.member)
                 {
                     reports.corrupt.push((spec.pod(ordinal), report));
@@ -90,8 +90,8 @@ impl Reports {
 
     /// Names each corrupt member with its findings. Returns `None` if there is no such member.
     pub fn describe_corruption(&self) -> Option<String> {
-        let describe = |(pod, report): &(String, CorruptionReport)| {
-            let findings = excerpt(&report.findings, CorruptionReport::MAX_CHARS);
+        let describe = |(pod, report): &(String, ScanReport)| {
+            let findings = excerpt(&report.findings, ScanReport::MAX_CHARS);
             format!("the database of {pod} is corrupt ({findings})")
         };
         let members: Vec<_> = self.corrupt.iter().map(describe).collect();

@@ -2,7 +2,7 @@
 
 use druid_api::conditions::{Kind, find};
 use druid_api::{Etcd, EtcdStatus, names};
-use druid_sidecar_core::maintenance::integrity::CorruptionReport;
+use druid_sidecar_core::maintenance::integrity::ScanReport;
 use druid_sidecar_core::maintenance::{
     CopyReport, Database, LeaseAnnotation as _, SpaceReport, VolumeReport,
 };
@@ -286,7 +286,7 @@ fn assess_leases(status: &mut EtcdStatus, patches: &[Value], has_secondary_store
 
 #[test]
 fn corrupt_member_is_named_until_its_lease_has_another_member() {
-    let mut corrupt = CorruptionReport::patch(Some(&CorruptionReport {
+    let mut corrupt = ScanReport::patch(Some(&ScanReport {
         member: MemberId(0xa1),
         findings: "revision 7 is missing".to_owned(),
         lacks_revisions: true,

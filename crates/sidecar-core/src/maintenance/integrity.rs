@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::LeaseAnnotation;
 
-/// The report of a member whose database is corrupt.
+/// The report of a running member whose database is corrupt. [`crate::corruption`] reports data that a start has replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct CorruptionReport {
+pub struct ScanReport {
     pub member: MemberId,
     /// What the scan has found. The text contains no keys or values.
     pub findings: String,
@@ -23,11 +23,11 @@ pub struct CorruptionReport {
     pub has_unreadable_pages: bool,
 }
 
-impl LeaseAnnotation for CorruptionReport {
-    const NAME: &'static str = "druid.gardener.cloud/corrupt-database";
+impl LeaseAnnotation for ScanReport {
+    const NAME: &'static str = "druid.gardener.cloud/database-scan";
 }
 
-impl CorruptionReport {
+impl ScanReport {
     /// The maximum length of [`Self::findings`].
     pub const MAX_CHARS: usize = 300;
 

@@ -7,7 +7,7 @@ use std::io::{self, Write as _};
 use druid_etcd::Client;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd::live_database::LiveReadError;
-use druid_sidecar_core::maintenance::integrity::CorruptionReport;
+use druid_sidecar_core::maintenance::integrity::ScanReport;
 use druid_upgrade::etcd::member::MemberId;
 use tempfile::NamedTempFile;
 use thiserror::Error;
@@ -17,7 +17,7 @@ use super::REQUEST_TIMEOUT;
 use crate::blocking::blocking;
 
 /// The file that contains the report, relative to the data directory.
-const REPORT: &str = "member/corruption_report";
+const REPORT: &str = "member/scan_report";
 
 #[derive(Debug, Error)]
 pub(crate) enum ScanError {
@@ -48,7 +48,7 @@ pub(super) async fn scan(etcd: &Client, dir: &DataDir) -> Result<(), ScanError> 
     }
 
     let dir = dir.clone();
-    let found = CorruptionReport::from_findings(member, &findings);
+    let found = ScanReport::from_findings(member, &findings);
     blocking(move || {
         let stored = read(&dir)?;
         if stored == found || stored.is_some_and(|report| report.outlasts_scan_of(member)) {
@@ -63,13 +63,13 @@ pub(super) async fn scan(etcd: &Client, dir: &DataDir) -> Result<(), ScanError> 
 pub(super) async fn report(
     dir: &DataDir,
     member: MemberId,
-) -> Result<Option<CorruptionReport>, ScanError> {
+) -> Result<Option<ScanReport>, ScanError> {
     let dir = dir.clone();
     blocking(move || Ok(read(&dir)?.filter(|report| report.member == member))).await
 }
 
 /// Returns `None` if the file is missing or invalid.
-fn read(dir: &DataDir) -> io::Result<Option<CorruptionReport>> {
+fn read(dir: &DataDir) -> io::Result<Option<ScanReport>> {
     match fs::read(dir.file(REPORT)) {
         Ok(json) => Ok(serde_json::from_slice(&json).ok()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -78,7 +78,7 @@ fn read(dir: &DataDir) -> io::Result<Option<CorruptionReport>> {
 }
 
 /// Replaces the file atomically, because a heartbeat that read a partial file would withdraw the report.
-fn write(dir: &DataDir, report: Option<&CorruptionReport>) -> io::Result<()> {
+fn write(dir: &DataDir, report: Option<&ScanReport>) -> io::Result<()> {
     let Some(report) = report else {
         return fs::remove_file(dir.file(REPORT));
     };

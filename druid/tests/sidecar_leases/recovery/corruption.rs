@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use druid_sidecar_core::maintenance::LeaseAnnotation as _;
-use druid_sidecar_core::maintenance::integrity::CorruptionReport;
+use druid_sidecar_core::maintenance::integrity::ScanReport;
 use test_support::damage::Damage;
 use test_support::sidecar::backed::{everything, names};
 
@@ -31,10 +31,10 @@ fn database(member: &Pod) -> PathBuf {
     member.data_dir().join("member/snap/db")
 }
 
-fn corruption(single: &Single) -> Option<CorruptionReport> {
+fn corruption(single: &Single) -> Option<ScanReport> {
     let lease = single.namespace.leases().remove("a-0").unwrap();
     let annotations = serde_json::from_value(lease["metadata"]["annotations"].clone());
-    CorruptionReport::read(&annotations.unwrap_or_default())
+    ScanReport::read(&annotations.unwrap_or_default())
 }
 
 /// Takes a full snapshot, and waits until the scan that follows it has found nothing.
@@ -61,24 +61,52 @@ fn restore_latest_state() -> Value {
     json!({"task": "t", "order": "Rewind", "plan": {"seen": 1, "timeline": "1"}})
 }
 
+/// Corrupts a member, writes a last key, and restores the latest state. Returns the outcome of the order.
+fn corrupt_and_restore(single: &mut Single, damage: Damage) -> Value {
+    let before = everything(single.member());
+    damage.apply(&database(single.member()));
+    ask(single.member(), "/snapshot/full");
+    until("the member is reported", || corruption(single).is_some());
+
+    let last = put(single.member(), "last", "1");
+    let report = corruption(single).unwrap();
+    assert_eq!(report.has_unreadable_pages, damage == Damage::Page);
+    if report.has_unreadable_pages {
+        // As `doctor` advises, the writes end before the task takes its delta snapshot.
+        ask(single.member(), "/snapshot/delta");
+    } else {
+        // The test kills etcd, whereas a clean shutdown would commit the write.
+        commit(single.member());
+    }
+
+    let outcome = single.execute(&restore_latest_state(), "done")["outcome"].take();
+    assert_eq!(outcome["source"], last, "{damage:?}");
+    let mut after = everything(single.member());
+    after.retain(|key, _| before.contains_key(key));
+    assert_eq!(after, before, "{damage:?}");
+    assert!(has(single.member(), "last"), "{damage:?}");
+
+    until("the report ends", || corruption(single).is_none());
+    outcome
+}
+
+#[test]
+#[ignore = "slow: three restores"]
+fn restore_repairs_each_kind_of_corruption() {
+    for (name, damage) in [
+        ("repair-rows", Damage::LostRows),
+        ("repair-branch", Damage::BranchKey),
+        ("repair-page", Damage::Page),
+    ] {
+        corrupt_and_restore(&mut start_filled(name), damage);
+    }
+}
+
 #[test]
 fn restore_of_a_corrupt_member_keeps_its_last_writes_and_ends_the_report() {
     let mut single = start_filled("corrupt-record");
-    let before = everything(single.member());
-    Damage::Record.apply(&database(single.member()));
-    ask(single.member(), "/snapshot/full");
-    until("the member is reported", || corruption(&single).is_some());
-
-    let last = put(single.member(), "last", "1");
-    commit(single.member());
-
-    let outcome = single.execute(&restore_latest_state(), "done")["outcome"].take();
-    assert_eq!(outcome["source"], last);
-    let mut after = everything(single.member());
-    after.retain(|key, _| before.contains_key(key));
-    assert_eq!(after, before);
-    assert!(has(single.member(), "last"));
-    until("the report ends", || corruption(&single).is_none());
+    let outcome = corrupt_and_restore(&mut single, Damage::Record);
+    let last = outcome["source"].as_i64().unwrap();
 
     // The corrupt data is neither uploaded nor deleted.
     let superseding = format!("Full-00000000-{last:08}-");

@@ -2,14 +2,14 @@
 
 use druid_sidecar_core::backup_report::STANDING;
 use druid_sidecar_core::maintenance::LeaseAnnotation as _;
-use druid_sidecar_core::maintenance::integrity::CorruptionReport;
+use druid_sidecar_core::maintenance::integrity::ScanReport;
 
 use super::*;
 
 const RESTORE: &str = "kubectl druid restore main -n shoot --timeline 2-9f3c01ab --confirm --wait";
 
-fn corruption() -> CorruptionReport {
-    CorruptionReport {
+fn corruption() -> ScanReport {
+    ScanReport {
         member: MemberId(1),
         findings: "the record of revision 7 cannot be decoded".to_owned(),
         lacks_revisions: false,
@@ -18,12 +18,12 @@ fn corruption() -> CorruptionReport {
 }
 
 /// Returns the report on `etcd`, whose first members are corrupt.
-fn diagnose_with(etcd: Value, corrupt: &[CorruptionReport]) -> Report {
+fn diagnose_with(etcd: Value, corrupt: &[ScanReport]) -> Report {
     let mut leases = leases([3, 5, 8], 41);
     let standing = json!({ "timeline": "2-9f3c01ab", "reason": "Restore" });
     leases[0]["metadata"]["annotations"][STANDING] = json!(standing.to_string());
     for (ordinal, report) in corrupt.iter().enumerate() {
-        annotate(&mut leases[ordinal], &CorruptionReport::patch(Some(report)));
+        annotate(&mut leases[ordinal], &ScanReport::patch(Some(report)));
     }
 
     let seen = DoctorInputs {
@@ -85,7 +85,7 @@ fn single_member_is_restored_and_its_halted_upgrade_is_resumed() {
 
 #[test]
 fn writes_stop_first_if_the_restore_could_lose_them() {
-    let unreadable = CorruptionReport {
+    let unreadable = ScanReport {
         has_unreadable_pages: true,
         ..corruption()
     };
