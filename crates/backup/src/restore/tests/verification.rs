@@ -270,6 +270,7 @@ async fn bad_snapshots_fail_until_a_full_snapshot_of_the_same_revision_replaces_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: three members of real etcd"]
 async fn diverged_member_neither_verifies_its_own_snapshot_nor_fails_a_good_one() {
     let it = Backed::of(Cluster::start(&[Release::V3_5_27; 3])).await;
     it.put("key", "original-value").await;
