@@ -10,7 +10,7 @@ use druid_backup_core::listing::{Object, time_of_next_full};
 use druid_backup_core::names::{Key, Name, Prefix, UnixSeconds};
 use druid_backup_core::snapshotter::Event;
 use druid_backup_core::timeline::Timeline;
-use druid_etcd::{Client, Error as EtcdError, Snapshot};
+use druid_etcd::{Client, Error as EtcdError, Keys, Kind, RangeOptions, Snapshot};
 use druid_etcd_format::Revision;
 use druid_etcd_format::snapshot_file::{SnapshotDamage, Trailer};
 use druid_sidecar_core::metrics::Failure;
@@ -40,6 +40,8 @@ pub struct Request {
     pub is_final: bool,
     /// The snapshot is skipped if etcd is still at this revision.
     pub skip_at_revision: Option<Revision>,
+    /// A revision that the member is known to have lost. The snapshot fails if it would no longer show that loss.
+    pub missing_revision: Option<Revision>,
     /// `--etcd-snapshot-timeout`. The size of the database extends it.
     pub timeout: Duration,
     pub progress: Channel,
@@ -65,6 +67,11 @@ pub enum FullError {
     /// The clock is before 1970, or etcd reports a revision below 1.
     #[error("{0} is not valid in a snapshot name")]
     Unnameable(String),
+    #[error(
+        "the member's database lacks revision {0}, and after etcd's compaction a full snapshot would hide that; delta \
+         snapshots continue; run kubectl druid doctor to repair the member"
+    )]
+    HidesLoss(Revision),
     #[error("the full snapshot was canceled")]
     Cancelled,
 }
@@ -73,9 +80,11 @@ impl FullError {
     /// Returns the failure class for metrics.
     pub(crate) fn class(&self) -> Failure {
         match self {
-            Self::Etcd(_) | Self::Digest { .. } | Self::Short { .. } | Self::TimedOut(_) => {
-                Failure::Etcd
-            }
+            Self::Etcd(_)
+            | Self::Digest { .. }
+            | Self::Short { .. }
+            | Self::TimedOut(_)
+            | Self::HidesLoss(_) => Failure::Etcd,
             Self::Store(_) => Failure::Store,
             Self::Pack(_) => Failure::Disk,
             Self::Unnameable(_) => Failure::History,
@@ -119,6 +128,9 @@ pub async fn take(
         let first = stream.next(ETCD_CALL_TIMEOUT).await?;
         // The content is fixed before the first bytes are sent, so this revision is an upper bound.
         let upper_bound = revision(request, client).await?;
+        if let Some(missing) = request.missing_revision {
+            require_visible_gap(missing, client).await?;
+        }
         send_event(events, Event::FullStreamStarted { upper_bound }).await;
         Ok::<_, FullError>(Some((named, stream, first)))
     };
@@ -136,6 +148,28 @@ pub async fn take(
         key,
         bytes: Some(bytes),
     }))
+}
+
+/// Fails if etcd has compacted the `missing` revision. The snapshot would then pass as intact, and supersede the last backup that
+/// has the lost keys. The stream has already started, so a later compaction does not change its content.
+async fn require_visible_gap(missing: Revision, client: &Client) -> Result<(), FullError> {
+    // etcd serves the revision of its compaction, and none before it.
+    let options = RangeOptions {
+        revision: missing.get() - 1,
+        serializable: true,
+        ..RangeOptions::default()
+    };
+
+    match client
+        .range(Keys::One(&[0]), options, ETCD_CALL_TIMEOUT)
+        .await
+    {
+        Ok(_) => Ok(()),
+        Err(error) if matches!(error.kind, Kind::Compacted(_)) => {
+            Err(FullError::HidesLoss(missing))
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn name(request: &Request, named: Revision) -> Result<Name, FullError> {

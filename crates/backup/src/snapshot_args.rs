@@ -195,6 +195,7 @@ impl SnapshotArgs {
             retention: self.retention()?,
             parts: parts_of(provider),
             writer: None,
+            data_dir: None,
         })
     }
 

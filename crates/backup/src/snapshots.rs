@@ -16,6 +16,7 @@ use druid_backup_core::retention::Policy;
 use druid_backup_core::snapshotter::{Answer, Config, Denial, RequestedSnapshot, SnapshotterState};
 use druid_backup_core::timeline::TimelineStatus;
 use druid_common::schedule::CronSchedule;
+use druid_etcd::data_dir::DataDir;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::metrics::Failure;
 use druid_store::codec::Packing;
@@ -48,6 +49,8 @@ pub struct SnapshotterOptions {
     pub parts: Parts,
     /// `<namespace>/<Etcd name>`, for timeline records.
     pub writer: Option<String>,
+    /// The data directory of the member, if this process is its sidecar.
+    pub data_dir: Option<DataDir>,
 }
 
 impl SnapshotterOptions {
@@ -61,6 +64,7 @@ impl SnapshotterOptions {
             threads: self.threads,
             is_final: false,
             skip_at_revision: None,
+            missing_revision: None,
             timeout: self.snapshot_timeout,
             progress: Channel::Log,
         }

@@ -2,6 +2,7 @@
 
 mod bucket;
 mod collecting;
+mod corrupt_member;
 pub(crate) mod store;
 mod timelines;
 
@@ -72,6 +73,7 @@ pub(crate) fn options(temporary: &Path) -> SnapshotterOptions {
         },
         parts: Parts::Copied,
         writer: None,
+        data_dir: None,
     }
 }
 

@@ -35,6 +35,9 @@ pub struct RestoreReport {
     pub bumped_to: Revision,
     /// When the restore finished.
     pub at: Timestamp,
+    /// What the restored data lacks, because the only usable full snapshot was corrupt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incomplete: Option<String>,
 }
 
 impl RestoreReport {
@@ -72,6 +75,12 @@ impl fmt::Display for RestoreReport {
         match time {
             Some(time) => write!(f, "Writes after {} {later_writes}. ", Time::seconds(time))?,
             None => write!(f, "Later writes {later_writes}. ")?,
+        }
+        if let Some(findings) = &self.incomplete {
+            write!(
+                f,
+                "The restored data is incomplete, because its full snapshot was corrupt: {findings}. "
+            )?;
         }
         if self.bump().is_none() {
             return f.write_str(

@@ -87,6 +87,7 @@ pub(super) fn services(
     };
     let options = SnapshotterOptions {
         writer: restorer.writer.clone(),
+        data_dir: Some(restorer.dir.clone()),
         ..options(args, provider, &location)?
     };
     create_private_dir(&options.temporary).map_err(BackupServicesError::Temporary)?;

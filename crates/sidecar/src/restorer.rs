@@ -170,6 +170,7 @@ impl Restorer {
             timeline: forked.timeline,
             bumped_to: forked.revision,
             at: clock::now(),
+            incomplete: replayed.missing_data(),
         })
     }
 }

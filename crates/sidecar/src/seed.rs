@@ -234,6 +234,7 @@ impl Seed {
             timeline: forked.timeline,
             bumped_to: forked.revision,
             at: clock::now(),
+            incomplete: forked.restored.replayed.missing_data(),
         })
     }
 }

@@ -104,6 +104,14 @@ impl<S: Schedule> Snapshotter<S> {
         times.into_iter().filter(|it| *it > now).min()
     }
 
+    /// Returns whether deltas alone keep the store's newest chain current and restorable.
+    pub fn can_continue_without_full(&self) -> bool {
+        let Phase::Running(running) = &self.phase else {
+            return false;
+        };
+        running.is_extending_chain() && self.unrestorable.is_none()
+    }
+
     pub fn state(&self, now: Timestamp) -> SnapshotterState {
         let running = match &self.phase {
             Phase::Running(running) => Some(running.as_ref()),

@@ -792,6 +792,10 @@ impl Running {
         }
     }
 
+    pub(super) fn is_extending_chain(&self) -> bool {
+        self.covered.is_some() && !self.has_gap && self.watch != WatchState::Closed
+    }
+
     pub(super) fn cancel_full(&mut self, shared: &mut Shared) {
         if self.full.is_some() {
             shared.emit(Action::CancelFull);

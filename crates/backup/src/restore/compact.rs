@@ -77,7 +77,7 @@ pub fn compact(
         return Ok(Compacted { replayed, object });
     }
     // The new snapshot would hide what is missing, and then supersede the older backups.
-    if replayed.base.findings.make_restore_incomplete() {
+    if replayed.missing_data().is_some() {
         return Err(CompactError::IncompleteBase(Box::new(
             replayed.chain.base.key,
         )));

@@ -62,6 +62,14 @@ pub struct Replayed {
 }
 
 impl Replayed {
+    /// Describes what the new database lacks, if its full snapshot was incomplete.
+    pub fn missing_data(&self) -> Option<String> {
+        let findings = &self.base.findings;
+        findings
+            .make_restore_incomplete()
+            .then(|| findings.to_string())
+    }
+
     /// Describes the corruption in the full snapshot that the replay has used, if there is any.
     pub fn base_warning(&self) -> Option<String> {
         let findings = &self.base.findings;

@@ -561,6 +561,7 @@ impl Driver {
         let Some(own) = self.own.clone() else { return };
         let surveyor = self.surveyor();
         let options = self.options.clone();
+        let missing_revision = self.revision_only_in_store();
         let held = self.capture.as_ref().map(|(_, capture)| capture.hold());
         let client = (self.etcd)();
         let store = Arc::clone(&self.location.store);
@@ -585,6 +586,7 @@ impl Driver {
             let request = full::Request {
                 is_final,
                 skip_at_revision,
+                missing_revision,
                 ..request
             };
             let pass_on = async {
@@ -603,6 +605,17 @@ impl Driver {
             let (taken, ()) = tokio::join!(take, pass_on);
             Completion::Full(taken, auth, began.elapsed())
         });
+    }
+
+    /// Returns a revision that the member has lost, provided that deltas can continue the stored chain. Otherwise an incomplete full
+    /// snapshot is better than no backup of the later writes.
+    fn revision_only_in_store(&self) -> Option<Revision> {
+        if !self.machine.can_continue_without_full() {
+            return None;
+        }
+
+        let report = self.options.data_dir.as_ref()?.scan_report().ok()??;
+        report.missing_revision
     }
 
     /// Cancels cooperatively, so that the store can abort the upload. The task's result is ignored.

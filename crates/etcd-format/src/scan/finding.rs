@@ -256,10 +256,13 @@ impl Findings {
             .any(|finding| finding.restore == RestoreImpact::Incomplete)
     }
 
-    /// Returns whether revisions are missing. A later scan cannot find that once etcd has compacted those revisions.
-    pub fn lacks_revisions(&self) -> bool {
-        self.iter()
-            .any(|finding| matches!(finding.defect, Defect::MissingRevisions { .. }))
+    /// Returns a missing revision. A later scan finds a gap until etcd has compacted at least this revision.
+    pub fn missing_revision(&self) -> Option<Revision> {
+        let gap_ends = self.iter().filter_map(|finding| match finding.defect {
+            Defect::MissingRevisions { last, .. } => Some(last),
+            Defect::Pages(_) | Defect::NotEtcd | Defect::Row { .. } => None,
+        });
+        gap_ends.max()
     }
 }
 

@@ -138,7 +138,10 @@ fn gap_counts_only_above_both_compaction_markers() {
             .findings;
 
         assert_eq!(findings.to_string(), expected);
-        assert_eq!(findings.lacks_revisions(), !expected.is_empty());
+        assert_eq!(
+            findings.missing_revision().map(Revision::get),
+            (!expected.is_empty()).then_some(7)
+        );
         assert_eq!(findings.preventing_restore(), None);
         assert!(
             MINORS

@@ -289,7 +289,7 @@ fn corrupt_member_is_named_until_its_lease_has_another_member() {
     let mut corrupt = ScanReport::patch(Some(&ScanReport {
         member: MemberId(0xa1),
         findings: "revision 7 is missing".to_owned(),
-        lacks_revisions: true,
+        missing_revision: druid_etcd_format::Revision::new(5),
         has_unreadable_pages: false,
     }));
     let mut status = EtcdStatus::default();

@@ -4,6 +4,7 @@
 //! rejoin, a restore and a replacement all change, and it counts only beside that ID. The sidecar also stores the report
 //! inside the data directory, so the report outlasts a restart, and is moved aside with the data.
 
+use druid_etcd_format::Revision;
 use druid_etcd_format::scan::{Defect, Findings, RestoreImpact};
 use druid_upgrade::etcd::member::MemberId;
 use druid_util::lines::excerpt;
@@ -18,7 +19,8 @@ pub struct ScanReport {
     pub member: MemberId,
     /// What the scan has found. The text contains no keys or values.
     pub findings: String,
-    pub lacks_revisions: bool,
+    /// A revision whose rows are lost. A full snapshot shows that loss only until etcd compacts this revision.
+    pub missing_revision: Option<Revision>,
     /// Whether the rows after a corrupt page are unreadable, so that a restore task may not find the last writes.
     pub has_unreadable_pages: bool,
 }
@@ -39,7 +41,7 @@ impl ScanReport {
         Some(Self {
             member,
             findings: excerpt(&findings.to_string(), Self::MAX_CHARS),
-            lacks_revisions: findings.lacks_revisions(),
+            missing_revision: findings.missing_revision(),
             has_unreadable_pages: findings.iter().any(|finding| {
                 matches!(finding.defect, Defect::Pages(_))
                     && finding.restore == RestoreImpact::Impossible
@@ -50,6 +52,6 @@ impl ScanReport {
     /// Returns whether this report stays although `member` has been scanned again. Other corruption ends when etcd
     /// deletes the record. A compaction only hides missing revisions from a scan, and their keys stay lost.
     pub fn outlasts_scan_of(&self, member: MemberId) -> bool {
-        self.member == member && self.lacks_revisions
+        self.member == member && self.missing_revision.is_some()
     }
 }

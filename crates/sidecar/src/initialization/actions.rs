@@ -163,6 +163,7 @@ impl Initializer {
             timeline: None,
             bumped_to: revision,
             at: clock::now(),
+            incomplete: None,
         };
         self.publish_restore(config, report).await;
     }

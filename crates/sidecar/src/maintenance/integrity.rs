@@ -1,23 +1,16 @@
 //! Scans the database of the running member, and records the result in its data directory, from which the heartbeat
 //! publishes it. [`druid_sidecar_core::maintenance::integrity`] explains why a report cannot name another member.
 
-use std::fs;
-use std::io::{self, Write as _};
-
 use druid_etcd::Client;
-use druid_etcd::data_dir::DataDir;
+use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd::live_database::LiveReadError;
 use druid_sidecar_core::maintenance::integrity::ScanReport;
 use druid_upgrade::etcd::member::MemberId;
-use tempfile::NamedTempFile;
 use thiserror::Error;
 use tokio::task::JoinError;
 
 use super::REQUEST_TIMEOUT;
 use crate::blocking::blocking;
-
-/// The file that contains the report, relative to the data directory.
-const REPORT: &str = "member/scan_report";
 
 #[derive(Debug, Error)]
 pub(crate) enum ScanError {
@@ -27,8 +20,8 @@ pub(crate) enum ScanError {
     Read(#[from] LiveReadError),
     #[error("the member was replaced during the scan")]
     Replaced,
-    #[error("{REPORT} in the data directory: {0}")]
-    Report(#[from] io::Error),
+    #[error(transparent)]
+    Report(#[from] DataDirError),
     #[error(transparent)]
     Panicked(#[from] JoinError),
 }
@@ -50,11 +43,11 @@ pub(super) async fn scan(etcd: &Client, dir: &DataDir) -> Result<(), ScanError> 
     let dir = dir.clone();
     let found = ScanReport::from_findings(member, &findings);
     blocking(move || {
-        let stored = read(&dir)?;
+        let stored = dir.scan_report()?;
         if stored == found || stored.is_some_and(|report| report.outlasts_scan_of(member)) {
             return Ok(());
         }
-        Ok(write(&dir, found.as_ref())?)
+        Ok(dir.record_scan_report(found.as_ref())?)
     })
     .await
 }
@@ -65,29 +58,5 @@ pub(super) async fn report(
     member: MemberId,
 ) -> Result<Option<ScanReport>, ScanError> {
     let dir = dir.clone();
-    blocking(move || Ok(read(&dir)?.filter(|report| report.member == member))).await
-}
-
-/// Returns `None` if the file is missing or invalid.
-fn read(dir: &DataDir) -> io::Result<Option<ScanReport>> {
-    match fs::read(dir.file(REPORT)) {
-        Ok(json) => Ok(serde_json::from_slice(&json).ok()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// Replaces the file atomically, because a heartbeat that read a partial file would withdraw the report.
-fn write(dir: &DataDir, report: Option<&ScanReport>) -> io::Result<()> {
-    let Some(report) = report else {
-        return fs::remove_file(dir.file(REPORT));
-    };
-
-    let directory = dir.file("member");
-    let mut file = NamedTempFile::new_in(&directory)?;
-    file.write_all(&serde_json::to_vec(report)?)?;
-    file.as_file().sync_all()?;
-
-    file.persist(dir.file(REPORT))?;
-    fs::File::open(directory)?.sync_all()
+    blocking(move || Ok(dir.scan_report()?.filter(|report| report.member == member))).await
 }

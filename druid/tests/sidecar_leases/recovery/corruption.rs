@@ -128,7 +128,7 @@ fn missing_revisions_stay_reported_after_a_compaction_and_a_restart() {
     ask(single.member(), "/snapshot/full");
     until("the member is reported", || corruption(&single).is_some());
     let report = corruption(&single).unwrap();
-    assert!(report.lacks_revisions, "{report:?}");
+    assert!(report.missing_revision.is_some(), "{report:?}");
 
     let revision = put(single.member(), "a", "1");
     let compaction = json!({"revision": revision, "physical": true});

@@ -12,7 +12,7 @@ fn corruption() -> ScanReport {
     ScanReport {
         member: MemberId(1),
         findings: "the record of revision 7 cannot be decoded".to_owned(),
-        lacks_revisions: false,
+        missing_revision: None,
         has_unreadable_pages: false,
     }
 }

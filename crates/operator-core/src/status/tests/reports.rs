@@ -60,6 +60,7 @@ fn restore(bumped_to: i64, second: i64) -> Option<RestoreReport> {
         timeline: "2-0000000a".parse().ok(),
         bumped_to: Revision::new(bumped_to)?,
         at: at(second),
+        incomplete: None,
     };
     RestoreReport::of(&annotations(&report.patch()))
 }
