@@ -59,6 +59,17 @@ pub use database::StartingEtcd;
 pub use rebuild::RebuildError;
 pub use single_member::SingleMemberError;
 
+/// Why an inspection stopped.
+#[derive(Debug, Error)]
+pub enum ReadFailure {
+    /// The data is corrupt.
+    #[error("{0}")]
+    Broken(String),
+    /// The data could not be read.
+    #[error(transparent)]
+    Failed(#[from] DataDirError),
+}
+
 /// The location of a data directory, which may not exist yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataDir {

@@ -50,7 +50,7 @@ pub(crate) enum DataError {
     #[error(transparent)]
     SingleMember(#[from] SingleMemberError),
     #[error("{0}")]
-    MemberFiles(druid_etcd::data_dir::inspect::ReadFailure),
+    MemberFiles(druid_etcd::data_dir::ReadFailure),
     #[error(transparent)]
     Panicked(#[from] JoinError),
 }
@@ -84,6 +84,11 @@ impl DataVolume {
     pub(crate) fn set_start_failed(&self, has_failed: bool) {
         self.starting
             .send_modify(|starting| starting.has_failed = has_failed);
+    }
+
+    /// Makes later pods remember that etcd has failed to start on the data.
+    pub(crate) async fn record_failed_start(&self) -> Result<(), DataError> {
+        self.run(DataDir::record_failed_start).await
     }
 
     async fn run<T: Send + 'static, E: Into<DataError>>(

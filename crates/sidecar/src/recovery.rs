@@ -189,6 +189,8 @@ impl Initializer {
             return Ok(());
         };
 
+        // The next recovery must not select this data again, also if the scan alone cannot predict the failure.
+        self.data.record_failed_start().await?;
         self.data.record_order(OrderRecord::none()).await?;
         Err(InitError::CorruptSeed(why.to_owned()))
     }

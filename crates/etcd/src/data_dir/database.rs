@@ -16,11 +16,13 @@ use druid_etcd_format::scan::{scan, scan_summary};
 use druid_upgrade::etcd::version::Minor;
 use nix::unistd::{SysconfVar, sysconf};
 
-use super::inspect::ReadFailure;
-use super::{DataDir, DataDirError, is_absent};
+use super::{DataDir, DataDirError, ReadFailure, is_absent, sync_dir};
 
 /// bbolt creates a file of this many pages with one write. Every later commit is atomic.
 const INITIAL_PAGES: u64 = 4;
+
+/// Marks data on which etcd has failed to start. The marker is moved aside with the data.
+const FAILED_START: &str = "member/start_failed";
 
 /// How much of a database is read.
 #[derive(Clone, Copy)]
@@ -44,6 +46,13 @@ impl DataDir {
     #[must_use]
     pub fn for_start_of(self, starting: StartingEtcd) -> Self {
         Self { starting, ..self }
+    }
+
+    /// Makes [`StartingEtcd::has_failed`] permanent for this data, so that it also holds in a new pod.
+    pub fn record_failed_start(&self) -> Result<(), DataDirError> {
+        let marker = self.file(FAILED_START);
+        fs::write(&marker, "").map_err(DataDirError::io(&marker))?;
+        sync_dir(&self.file("member"))
     }
 
     /// etcd-wrapper does not report the version of its etcd, which is the cluster version except during an upgrade.
@@ -71,7 +80,8 @@ impl DataDir {
         let scanned = scanned.map_err(DataDirError::io(path))?;
 
         let version = self.version_to_start(&scanned.database);
-        let blocker = if self.starting.has_failed {
+        let has_failed = self.starting.has_failed || self.file(FAILED_START).exists();
+        let blocker = if has_failed {
             scanned.findings.possibly_preventing_start(version)
         } else {
             scanned.findings.preventing_start(version)

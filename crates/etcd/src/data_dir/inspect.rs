@@ -23,7 +23,7 @@ use nix::fcntl::FlockArg;
 use thiserror::Error;
 
 use super::database::{Depth, is_torn_at_creation, open_database, read_members};
-use super::{DataDir, DataDirError, database_of, is_absent, snap_dir, wal_dir};
+use super::{DataDir, DataDirError, ReadFailure, database_of, is_absent, snap_dir, wal_dir};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
@@ -63,17 +63,6 @@ pub enum MembershipHistory {
 
 /// Enough of a WAL to determine whether it contains more than the initial members.
 const WAL_HEAD_BYTES: u64 = 64 << 10;
-
-/// Why an inspection stopped.
-#[derive(Debug, thiserror::Error)]
-pub enum ReadFailure {
-    /// The data is corrupt.
-    #[error("{0}")]
-    Broken(String),
-    /// The data could not be read.
-    #[error(transparent)]
-    Failed(#[from] DataDirError),
-}
 
 /// The file names in a directory, or `None` if it does not exist.
 pub(super) type Names = Option<Vec<String>>;

@@ -13,8 +13,8 @@ use druid_etcd_format::mvcc::{bucket, meta};
 use druid_upgrade::etcd::member_files::MemberFiles;
 
 use super::database::{open_database, read_members, unreadable};
-use super::inspect::{ReadFailure, names};
-use super::{DataDir, DataDirError, snap_dir, wal_dir};
+use super::inspect::names;
+use super::{DataDir, DataDirError, ReadFailure, snap_dir, wal_dir};
 
 /// etcd changes the files concurrently, so a failed read is retried.
 const MAX_RETRIES: usize = 3;

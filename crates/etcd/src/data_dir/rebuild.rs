@@ -14,8 +14,8 @@ use nix::fcntl::FlockArg;
 use thiserror::Error;
 
 use super::database::{Depth, read_members};
-use super::inspect::{ReadFailure, names};
-use super::{DataDir, DataDirError, database_of, step, wal_dir};
+use super::inspect::names;
+use super::{DataDir, DataDirError, ReadFailure, database_of, step, wal_dir};
 
 #[derive(Debug, Error)]
 pub enum RebuildError {

@@ -649,4 +649,7 @@ fn malformed_inline_bucket_is_corruption_only_after_a_failed_start() {
             has_failed
         );
     }
+
+    dir.record_failed_start().unwrap();
+    assert!(dir.read_database(database::Depth::Whole).is_err());
 }

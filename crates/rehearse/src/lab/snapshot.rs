@@ -180,6 +180,7 @@ impl Snapshots {
         }
         let client = member.await.map_err(TakeError::NoMember)?;
         let request = full::Request {
+            missing_revision: None,
             prefix: prefix(name)?,
             timeline: Timeline::INITIAL,
             previous: None,
