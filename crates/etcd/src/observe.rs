@@ -158,6 +158,7 @@ pub async fn deep(
         verifier: None,
         files: BTreeMap::new(),
         forced_snapshots: ForcedSnapshots::default(),
+        corruption: BTreeMap::new(),
     }
 }
 

@@ -127,6 +127,10 @@ fn refusals() -> Vec<Refusal> {
             found: None,
             expected: NEW.minor,
         },
+        Refusal::MemberDatabaseCorrupt {
+            member: m1(),
+            findings: "the record of revision 7 cannot be decoded".to_owned(),
+        },
         Refusal::SidecarCannotVerify,
         Refusal::ImageUnusable {
             version: NEW,

@@ -144,6 +144,7 @@ impl Changed for Observation {
             verifier: None,
             files: [].into(),
             forced_snapshots: ForcedSnapshots::default(),
+            corruption: [].into(),
         });
         self
     }

@@ -76,6 +76,7 @@ pub fn quick_refusals(request: &PreflightRequest, etcd: &ClusterState) -> Vec<Re
         verifier: None,
         files: BTreeMap::new(),
         forced_snapshots: ForcedSnapshots::default(),
+        corruption: BTreeMap::new(),
     };
     evaluate(request, etcd, &no_reads).refusals
 }
@@ -107,6 +108,7 @@ pub fn evaluate(
     let needs_space = direction == Direction::Upgrade && !is_halfway;
     check_alarms(needs_space, etcd, &mut found);
     check_hashes(&reads.hashes, &mut found);
+    check_corruption(from, request.to, reads, &mut found);
     if needs_space {
         check_quota(etcd, &mut found);
     }
@@ -457,6 +459,19 @@ fn check_probe_write(reads: &PreflightReads, found: &mut Preflight) {
 }
 
 /// Only an upgrade takes a snapshot, which the leader's sidecar must be able to verify.
+/// A corrupt member serves until it restarts. It must be able to start on the target, and on its current version after a rollback.
+fn check_corruption(from: Version, to: Version, reads: &PreflightReads, found: &mut Preflight) {
+    for (member, corruption) in &reads.corruption {
+        let failing = &corruption.failing_versions;
+        if failing.contains(&from.minor) || failing.contains(&to.minor) {
+            found.refusals.push(Refusal::MemberDatabaseCorrupt {
+                member: member.clone(),
+                findings: corruption.findings.clone(),
+            });
+        }
+    }
+}
+
 fn check_verifier(direction: Direction, reads: &PreflightReads, found: &mut Preflight) {
     if direction != Direction::Upgrade {
         return;

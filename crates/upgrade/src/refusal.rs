@@ -67,6 +67,12 @@ pub enum Refusal {
         /// Each member and its hash, as text.
         hashes: String,
     },
+    /// A sidecar's scan has found corruption on which etcd may not start.
+    #[error("{member} may not restart, because its database is corrupt: {findings}")]
+    MemberDatabaseCorrupt {
+        member: MemberName,
+        findings: String,
+    },
     #[error(
         "{member} uses {db_size} of {quota} bytes of its database quota (at most {}% allowed)",
         MAX_QUOTA_PERCENT
@@ -190,6 +196,7 @@ impl Refusal {
     pub fn needs_deep_reads(&self) -> bool {
         match self {
             Self::HashMismatch { .. }
+            | Self::MemberDatabaseCorrupt { .. }
             | Self::AuthEnabled
             | Self::UsersExist
             | Self::DowngradeInProgress { .. }
@@ -232,6 +239,7 @@ impl Diagnostic for Refusal {
             Self::RaftLag { .. } => "RaftLag",
             Self::AlarmActive { .. } => "AlarmActive",
             Self::HashMismatch { .. } => "HashMismatch",
+            Self::MemberDatabaseCorrupt { .. } => "MemberDatabaseCorrupt",
             Self::QuotaHeadroom { .. } => "QuotaHeadroom",
             Self::AuthEnabled => "AuthEnabled",
             Self::UsersExist => "UsersExist",
@@ -293,6 +301,10 @@ impl Diagnostic for Refusal {
             Self::HashMismatch { .. } => {
                 format!("replace the member whose hash differs ({REPLACE}) and restart no other member")
             }
+            Self::MemberDatabaseCorrupt { member, .. } => format!(
+                "restart no member, and repair {member} as `kubectl druid doctor` describes \
+                 (docs/runbooks/corrupt-member.md)"
+            ),
             Self::AlarmActive { kind: AlarmKind::Unknown, .. } => {
                 "run `etcdctl alarm list`, fix the cause, then run `etcdctl alarm disarm`".to_owned()
             }
@@ -360,6 +372,7 @@ impl Diagnostic for Refusal {
             | Self::MemberNotReady { member, .. }
             | Self::LearnerPresent { member }
             | Self::RaftLag { member, .. }
+            | Self::MemberDatabaseCorrupt { member, .. }
             | Self::QuotaHeadroom { member, .. }
             | Self::DowngradeInProgress { member }
             | Self::ZombieMember { member, .. }
@@ -385,7 +398,12 @@ impl Diagnostic for Refusal {
     }
 
     fn severity(&self) -> Severity {
-        if matches!(self, Self::AlarmActive { .. } | Self::HashMismatch { .. }) {
+        if matches!(
+            self,
+            Self::AlarmActive { .. }
+                | Self::HashMismatch { .. }
+                | Self::MemberDatabaseCorrupt { .. }
+        ) {
             Severity::Critical
         } else {
             Severity::Warning

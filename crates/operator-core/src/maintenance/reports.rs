@@ -8,7 +8,8 @@ use druid_sidecar_core::maintenance::prefixes::LargestPrefixes;
 use druid_sidecar_core::maintenance::{
     CopyReport, LeaseAnnotation as _, Pressure, SpaceReport, VolumeReport,
 };
-use druid_upgrade::etcd::member::MemberId;
+use druid_upgrade::etcd::cluster::Corruption;
+use druid_upgrade::etcd::member::{MemberId, MemberName};
 use druid_util::lines::excerpt;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -80,6 +81,20 @@ impl Reports {
 
     pub fn corrupt_pods(&self) -> impl Iterator<Item = &str> {
         self.corrupt.iter().map(|(pod, _)| pod.as_str())
+    }
+
+    /// Returns the corrupt members for the preflight of an update.
+    pub fn corruption(&self, spec: &Spec) -> BTreeMap<MemberName, Corruption> {
+        let of_member = |ordinal| {
+            let pod = spec.pod(ordinal);
+            let (_, report) = self.corrupt.iter().find(|(corrupt, _)| *corrupt == pod)?;
+            let corruption = Corruption {
+                findings: excerpt(&report.findings, ScanReport::MAX_CHARS),
+                failing_versions: report.failing_versions.clone(),
+            };
+            Some((MemberName(spec.member(ordinal)), corruption))
+        };
+        (0..spec.replicas).filter_map(of_member).collect()
     }
 
     pub fn has_unreadable_pages(&self) -> bool {

@@ -91,6 +91,7 @@ pub(super) fn refusal(refusal: &Refusal) -> String {
         | Refusal::LearnerPresent { .. }
         | Refusal::NoStableLeader { .. }
         | Refusal::AlarmActive { .. }
+        | Refusal::MemberDatabaseCorrupt { .. }
         | Refusal::AuthEnabled
         | Refusal::UsersExist
         | Refusal::DowngradeInProgress { .. }

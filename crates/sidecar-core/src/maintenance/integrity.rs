@@ -7,6 +7,7 @@
 use druid_etcd_format::Revision;
 use druid_etcd_format::scan::{Defect, Findings, RestoreImpact};
 use druid_upgrade::etcd::member::MemberId;
+use druid_upgrade::etcd::version::{MINORS, Minor};
 use druid_util::lines::excerpt;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,8 @@ pub struct ScanReport {
     pub missing_revision: Option<Revision>,
     /// Whether the rows after a corrupt page are unreadable, so that a restore task may not find the last writes.
     pub has_unreadable_pages: bool,
+    /// The versions of etcd that may fail to start on the database.
+    pub failing_versions: Vec<Minor>,
 }
 
 impl LeaseAnnotation for ScanReport {
@@ -46,6 +49,11 @@ impl ScanReport {
                 matches!(finding.defect, Defect::Pages(_))
                     && finding.restore == RestoreImpact::Impossible
             }),
+            failing_versions: MINORS
+                .iter()
+                .copied()
+                .filter(|minor| findings.possibly_preventing_start(Some(*minor)).is_some())
+                .collect(),
         })
     }
 

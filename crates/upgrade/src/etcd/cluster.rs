@@ -225,6 +225,17 @@ pub struct PreflightReads {
     /// The raft snapshots that the engine has forced in this attempt.
     #[serde(default)]
     pub forced_snapshots: ForcedSnapshots,
+    /// The members whose sidecar has found corruption in their database.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub corruption: BTreeMap<MemberName, Corruption>,
+}
+
+/// What a scan has found in the database of a running member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Corruption {
+    pub findings: String,
+    /// The versions of etcd that may fail to start on the database.
+    pub failing_versions: Vec<Minor>,
 }
 
 /// The engine's tries to make every member save a raft snapshot. Losing this state only causes a retry.

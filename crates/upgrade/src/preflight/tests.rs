@@ -74,6 +74,7 @@ fn sized(members: u64, from: Version, to: Version) -> Scenario {
             verifier: None,
             files: BTreeMap::new(),
             forced_snapshots: ForcedSnapshots::default(),
+            corruption: BTreeMap::new(),
         },
     }
 }
@@ -743,6 +744,25 @@ fn upgrade_is_refused_without_a_snapshot_verifier() {
         allowed(&with(NEW, to, foreign()));
         allowed(&with(NEW, to, Answered::Unknown("refused".to_owned())));
     }
+}
+
+#[test]
+fn corruption_refuses_only_the_versions_that_may_not_start() {
+    let with = |to, failing: Version| {
+        let mut scenario = healthy(OLD, to);
+        let corruption = crate::etcd::cluster::Corruption {
+            findings: "a page is corrupt".to_owned(),
+            failing_versions: vec![failing.minor],
+        };
+        let member = MemberName("m1".to_owned());
+        scenario.deep.corruption.insert(member, corruption);
+        scenario
+    };
+
+    only(&with(NEW, OLD), "MemberDatabaseCorrupt");
+    only(&with(NEW, NEW), "MemberDatabaseCorrupt");
+    only(&with(OLD, OLD), "MemberDatabaseCorrupt");
+    allowed(&with(OLD, NEW));
 }
 
 #[test]

@@ -25,6 +25,8 @@ type Stop = [&'static str; 2];
 
 const REFUSED: Stop = ["Refused", "HashMismatch"];
 const HALTED: Stop = ["Blocked", "SnapshotFailed"];
+/// A scan has found the corruption before the upgrade has.
+const ALREADY_KNOWN: Stop = ["Refused", "MemberDatabaseCorrupt"];
 
 /// Creates an Etcd that follows the feature gate, and has an intact full snapshot.
 fn start(ns: &Namespace, replicas: u8) -> Writer {
@@ -129,7 +131,9 @@ fn remedy_of_doctor_repairs_the_leader(
 
     ns.until("main", "stops the upgrade and reports the member", |it| {
         let upgrade = &it["status"]["upgrade"];
-        let has_stopped = upgrade["phase"] == stopped[0] && upgrade["reason"] == stopped[1];
+        let has_stopped = [stopped, ALREADY_KNOWN]
+            .iter()
+            .any(|[phase, reason]| upgrade["phase"] == *phase && upgrade["reason"] == *reason);
         (has_stopped && condition(it, "MemberDataIntact") == "False").then_some(())
     });
     assert!(

@@ -14,6 +14,7 @@ fn corruption() -> ScanReport {
         findings: "the record of revision 7 cannot be decoded".to_owned(),
         missing_revision: None,
         has_unreadable_pages: false,
+        failing_versions: Vec::new(),
     }
 }
 

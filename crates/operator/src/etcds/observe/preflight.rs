@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use druid_etcd::observe::Members;
+use druid_operator_core::maintenance::Reports;
 use druid_sidecar_core::auth::AuthReport;
 use druid_upgrade::auth::changes_password_format;
 use druid_upgrade::etcd::cluster::{Answered, PreflightReads, Switch};
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::member_files::MemberFiles;
 use druid_upgrade::member_files;
+use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 
 use super::view::EtcdView;
@@ -16,14 +18,17 @@ use crate::etcds::Context;
 use crate::relay::MemberClient;
 use crate::request::ApiError;
 
-/// Adds whether the snapshot can be verified, the members' files and etcd's users, as far as the version change depends
-/// on them.
+/// Adds the corrupt members. Also adds whether the snapshot can be verified, the members' files and etcd's users, as far
+/// as the version change depends on them.
 pub(crate) async fn complete_preflight(
     context: &Context,
     view: &EtcdView<'_>,
     members: &Members<MemberClient>,
     reads: &mut PreflightReads,
 ) -> Result<(), ApiError> {
+    let leases = context.apis.leases(view.key).await?;
+    reads.corruption = Reports::of(view.spec(), &leases).corruption(view.spec());
+
     reads.verifier = if view.spec().takes_snapshot_first() {
         Some(
             context
@@ -54,7 +59,7 @@ pub(crate) async fn complete_preflight(
         } else if reads.auth == Answered::Known(Switch::On) {
             reads.has_passwords = Some(has_passwords(context, members).await);
         }
-        reads.has_users = Some(has_users(context, view, members).await?);
+        reads.has_users = Some(has_users(context, view, members, &leases).await);
     }
     Ok(())
 }
@@ -85,18 +90,18 @@ async fn has_users(
     context: &Context,
     view: &EtcdView<'_>,
     members: &Members<MemberClient>,
-) -> Result<Answered<bool>, ApiError> {
+    leases: &[Lease],
+) -> Answered<bool> {
     if let Some((_, member)) = members.first()
         && member.relay.is_none()
     {
-        return Ok(context.network.has_users(member).await);
+        return context.network.has_users(member).await;
     }
 
-    let leases = context.apis.leases(view.key).await?;
     let has_users = leases
         .iter()
         .filter(|lease| view.spec().members().any(|name| name == lease.name_any()))
         .filter_map(|lease| AuthReport::from_annotations(lease.annotations()))
         .any(|report| report.has_users);
-    Ok(Answered::Known(has_users))
+    Answered::Known(has_users)
 }

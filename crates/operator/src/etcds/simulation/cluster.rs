@@ -869,6 +869,7 @@ impl Members {
             verifier: None,
             files: BTreeMap::new(),
             forced_snapshots: ForcedSnapshots::default(),
+            corruption: BTreeMap::new(),
         }
     }
 

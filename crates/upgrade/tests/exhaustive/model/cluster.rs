@@ -251,6 +251,7 @@ impl Cluster {
                 verifier: None,
                 files: BTreeMap::new(),
                 forced_snapshots: ForcedSnapshots::default(),
+                corruption: BTreeMap::new(),
             }),
             Needs::Data => DeepReads::Data(self.hashes()),
             Needs::Member(member) => DeepReads::Member {

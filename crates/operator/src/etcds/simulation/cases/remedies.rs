@@ -2,6 +2,9 @@
 //! finish. The codes that concern etcd itself are tested on real etcd.
 
 use druid_operator_core::etcds::{BASE, NEXT};
+use druid_sidecar_core::maintenance::LeaseAnnotation as _;
+use druid_sidecar_core::maintenance::integrity::ScanReport;
+use druid_upgrade::etcd::member::MemberId;
 use http::Method;
 use serde_json::json;
 
@@ -70,6 +73,34 @@ fn sidecar_cannot_verify_is_fixed_by_another_sidecar_image() {
         it.upgrade_stops("Refused SidecarCannotVerify", "spec.backup.image")
             .await;
         it.edit(0, |it| it["spec"]["backup"]["image"] = json!("druid"));
+        it.upgrade_finishes().await;
+    });
+}
+
+#[test]
+fn corrupt_member_refuses_the_upgrade_until_its_report_ends() {
+    case(true, async |it| {
+        let holder = it.get("leases", "a-1")["spec"]["holderIdentity"].clone();
+        let (id, _) = holder.as_str().unwrap().split_once(':').unwrap();
+        let report = ScanReport {
+            member: MemberId(u64::from_str_radix(id, 16).unwrap()),
+            findings: "a page is corrupt".to_owned(),
+            missing_revision: None,
+            has_unreadable_pages: true,
+            failing_versions: vec![BASE.minor],
+        };
+        let publish = |it: &Simulation, text: String| {
+            it.cluster().server.edit("leases", "a-1", it.now, |lease| {
+                lease["metadata"]["annotations"][ScanReport::NAME] = json!(text);
+            });
+        };
+
+        publish(it, json!(report).to_string());
+        it.upgrade_stops("Refused MemberDatabaseCorrupt", "repair a-1")
+            .await;
+        assert_eq!(it.versions("a"), [BASE; 3]);
+
+        publish(it, String::new());
         it.upgrade_finishes().await;
     });
 }
