@@ -97,7 +97,7 @@ impl fmt::Display for CorruptionReport {
         write!(f, "corrupt data was replaced at {:.0}; ", self.at)?;
         match self.repair {
             Repair::Rejoin => {
-                f.write_str("the new data comes from the other members, so no write is lost")?
+                f.write_str("the new data comes from the other members, so no write is lost")?;
             }
             Repair::WalRebuild => f.write_str(
                 "the WAL was rebuilt from its readable part, and the latest writes may be lost",

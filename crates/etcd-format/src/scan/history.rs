@@ -100,12 +100,7 @@ fn check_record(key: RowKey, value: &[u8]) -> Option<Finding> {
 /// A restore cannot omit the record, because the record's key is unknown, and would silently get an older value.
 fn check_encoding(name: RowName, value: &[u8]) -> Option<Finding> {
     let undecodable = protobuf::check(value, protobuf::KEY_VALUE).err()?;
-    Some(Finding::in_row(
-        name,
-        RowDefect::Undecodable(undecodable.error),
-        RestoreImpact::Impossible,
-        undecodable.versions,
-    ))
+    Some(undecodable.finding(name, RestoreImpact::Impossible))
 }
 
 /// etcd reads only the rows from revision 1 to the highest revision.

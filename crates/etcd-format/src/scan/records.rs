@@ -194,6 +194,7 @@ impl Records {
             role.check_encoding(role.row.value, protobuf::ROLE, RestoreImpact::Incomplete)?;
         if !self.granted_roles.contains(role.row.key) {
             finding.fails = Versions::None;
+            finding.may_fail = Versions::None;
         }
         Some(finding)
     }
@@ -218,8 +219,8 @@ impl NumberedRow<'_> {
         restore: RestoreImpact,
     ) -> Option<Finding> {
         let undecodable = protobuf::check(record, schema).err()?;
-        let defect = RowDefect::Undecodable(undecodable.error);
-        Some(self.finding(defect, restore, undecodable.versions))
+        let name = RowName::numbered(self.row.bucket, self.position);
+        Some(undecodable.finding(name, restore))
     }
 }
 

@@ -169,11 +169,13 @@ fn revision_bump_and_transaction_are_no_findings() {
 
 #[test]
 fn corrupt_row_names_the_versions_that_fail_on_it() {
+    /// The bucket, the key, the value, and the verdict.
+    type Case<'a> = (&'a str, &'a [u8], &'a [u8], RestoreImpact, &'a [u16]);
     const ALL: &[u16] = &[4, 5, 6, 7];
     let lease = 5_i64.to_be_bytes();
     let other_separator = [&3_i64.to_be_bytes()[..], b"^", &[0; 8]].concat();
 
-    let cases: [(&str, &[u8], &[u8], RestoreImpact, &[u16]); 20] = [
+    let cases: [Case<'_>; 20] = [
         ("key", &revision(3), b"\x0b\x01k", Impossible, ALL),
         ("key", &revision(3), b"\x08\x01", Impossible, &[4, 5, 6]),
         ("key", &revision(3), &put(4), Incomplete, &[]),
@@ -204,6 +206,22 @@ fn corrupt_row_names_the_versions_that_fail_on_it() {
             (impact, versions),
             "{message}"
         );
+    }
+}
+
+#[test]
+fn record_that_etcd_may_decode_gets_an_attempt_to_start() {
+    let excess_bits = b"\x08\xff\xff\xff\xff\xff\xff\xff\xff\xff\x41";
+    let huge_field_number = b"\x88\x80\x80\x80\x10\x01";
+    let unknown_group = b"\x3b\x3c";
+
+    for record in [&excess_bits[..], huge_field_number, unknown_group] {
+        let content = Content::with_revisions([2]).row("lease", &5_i64.to_be_bytes(), record);
+        let findings = content.scan().findings;
+
+        let version = Some(Minor::new(3, 5));
+        assert_eq!(findings.preventing_start(version), None, "{record:x?}");
+        assert!(findings.possibly_preventing_start(version).is_some());
     }
 }
 
