@@ -6,6 +6,7 @@ use std::process::Command;
 use jiff::Timestamp;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
+use test_support::damage::Layout;
 use test_support::workdir::{Workdir, druid, files, json, refused, stdout, succeed};
 
 use super::{EPOCH, column, exits, on, put_delta, report, with_base};
@@ -149,6 +150,26 @@ fn late_and_overlapping_deltas_are_judged_by_content() {
     let found = report(&workdir, "verify", &[], 2);
     assert_eq!(column(&found["conflicts"], "revision"), json!([102]));
     assert_eq!(found["restore"]["possible"], "yes");
+}
+
+#[test]
+fn newest_chain_is_the_older_one_if_the_newest_database_is_corrupt() {
+    let (source, destination) = (original(), Workdir::new());
+    let intact = snapshot(&source, &[]);
+    let mut corrupt = intact[..intact.len() - Sha256::output_size()].to_vec();
+    let layout = Layout::of(&corrupt);
+    let leaf = layout.bucket(b"key").iter().find(|node| !node.is_branch);
+    corrupt[leaf.unwrap().elements[0].value.start] ^= 1;
+    corrupt.extend(Sha256::digest(&corrupt));
+    source.put(&format!("Full-00000000-00000103-{}", EPOCH + 104), &corrupt);
+
+    succeed(copy(&source, &destination).arg("--max-backups-to-copy=1"));
+
+    for workdir in [&source, &destination] {
+        let found = report(workdir, "verify", &["--newest"], 2);
+        assert_eq!(found["restore"]["possible"], "yes", "{found}");
+        assert_eq!(found["restore"]["revision"], 103);
+    }
 }
 
 #[test]

@@ -4,11 +4,13 @@ mod guards;
 mod summary;
 mod transfer;
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use druid_backup_core::copying::{self, DestinationInUse, Limits, OwnTimeline, StaleSnapshots};
 use druid_backup_core::listing::Listing;
+use druid_backup_core::retention::Integrity;
 use druid_store::StoreError;
 use druid_store::credentials::Env;
 use druid_store::encryption::EncryptionArgs;
@@ -23,6 +25,7 @@ use tokio::time::Instant;
 use super::output::{self, Format};
 use crate::meter::Channel;
 use crate::restore::copy_object::CopyObjectError;
+use crate::restore::integrity;
 use crate::restore::read::ReadError;
 pub use guards::SourceDefect;
 pub use summary::{CopySummary, FailedCopy};
@@ -166,6 +169,17 @@ async fn open_and_copy(args: &Args) -> Result<CopySummary, CopyError> {
             .ok()
             .map(|days| SignedDuration::from_hours(24 * i64::from(days))),
     };
+
+    // A restore from the copy needs the older chain that the limits could exclude.
+    let has_limits = limits.streams.is_some() || limits.age.is_some();
+    let ignores_limits =
+        has_limits && has_corrupt_newest_database(&from, &source, args.to.temporary()).await;
+    let limits = if ignores_limits {
+        Limits::default()
+    } else {
+        limits
+    };
+
     let parallelism = args.max_parallel_copy_operations;
     let existing = if args.accept_loss {
         let temporary = args.to.temporary().to_owned();
@@ -183,6 +197,9 @@ async fn open_and_copy(args: &Args) -> Result<CopySummary, CopyError> {
     )
     .await?;
 
+    if ignores_limits {
+        summary.warn(LIMITS_IGNORED);
+    }
     if source.snapshots().is_empty() {
         summary.warn(EMPTY_SOURCE);
     } else if wait_timed_out {
@@ -198,6 +215,21 @@ async fn open_and_copy(args: &Args) -> Result<CopySummary, CopyError> {
 /// An empty source deserves a warning, because a misspelled source looks the same.
 const EMPTY_SOURCE: &str =
     "the source has no snapshots: check --source-store-container and --source-store-prefix";
+
+const LIMITS_IGNORED: &str = "the database in the newest full snapshot is corrupt, so the limits were ignored and \
+    the older backups were copied too; run `druid verify` on the source";
+
+/// A snapshot that cannot be read, for example without its key, does not count as corrupt. The copy reports a wrong checksum.
+async fn has_corrupt_newest_database(from: &Location, source: &Listing, temporary: &Path) -> bool {
+    // Without an older full snapshot, there is no chain to fall back to.
+    let mut bases = source.bases();
+    let (Some(newest), Some(_older)) = (bases.next(), bases.next()) else {
+        return false;
+    };
+
+    let checked = integrity::check(from.clone(), newest.clone(), temporary.to_owned()).await;
+    matches!(checked, Ok(Ok((Integrity::CorruptAtSource { .. }, _))))
+}
 
 struct ListedSource {
     listing: Listing,

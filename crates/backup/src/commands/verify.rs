@@ -55,7 +55,7 @@ pub struct Args {
     /// Default: the system's temporary directory.
     #[arg(long, value_name = "DIR")]
     temp_dir: Option<PathBuf>,
-    /// Verify only the snapshots that a restore would use.
+    /// Verify only the snapshots that a restore would use, or their timeline if the newest full snapshot is corrupt.
     #[arg(long)]
     newest: bool,
     /// Verify only this timeline.
@@ -159,9 +159,21 @@ async fn verify(args: &Args) -> Result<(Inventory, Naming), VerifyError> {
         })
     };
     let reading = tokio::task::spawn_blocking(move || {
+        let mut fallback = newest
+            .then(|| whole_timeline(&listing, timeline))
+            .transpose()?;
         let mut listing = scope(listing)?;
         loop {
             let known = read_all(&runtime, &location, &listing, &directory)?;
+
+            // A restore falls back to an older chain, so the verdict depends on that chain too.
+            if has_corrupt_newest_base(&listing, &known)
+                && let Some(whole) = fallback.take()
+            {
+                listing = whole;
+                continue;
+            }
+
             let needed = inventory::only_newest(&listing);
             let skipped = needed
                 .snapshots()
@@ -190,6 +202,21 @@ async fn verify(args: &Args) -> Result<(Inventory, Naming), VerifyError> {
         }
     });
     reading.await?
+}
+
+fn whole_timeline(
+    listing: &Listing,
+    timeline: Option<TimelineSelector>,
+) -> Result<Listing, SelectError> {
+    let listing = inventory::only_timeline(listing.clone(), timeline)?;
+    let selected = listing.timeline().id;
+    Ok(listing.without(|key| listing.timelines().owner(key) != selected))
+}
+
+fn has_corrupt_newest_base(listing: &Listing, known: &ReadSoFar) -> bool {
+    listing.bases().next().is_some_and(|base| {
+        known.damaged.contains_key(&base.key) || known.tolerated.contains_key(&base.key)
+    })
 }
 
 /// Verifies and compares the snapshots of all timelines. Blocks.

@@ -88,6 +88,13 @@ impl BaseDownload<'_> {
         self.require_restorable(self.outline_from(self.stored())?)
     }
 
+    /// Returns the state of the users and roles, also if another part of the database is corrupt. Stores only the outline.
+    pub(crate) fn auth_state(&self) -> Result<AuthState, ReadError> {
+        let scanned = self.outline_from(self.stored())?;
+        AuthState::of_database(Database::of(&scanned.file))
+            .map_err(|error| ReadError::Damaged(error.to_string()))
+    }
+
     /// Returns whether the snapshot is intact, and otherwise where it was corrupted, with a description. Stores only the outline.
     pub(super) fn integrity(&self) -> Result<(Integrity, String), ReadError> {
         let scanned = match self.outline_from(self.stored()) {

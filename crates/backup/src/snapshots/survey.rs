@@ -19,7 +19,6 @@ use druid_backup_core::writer::spot_check::SpotCheck;
 use druid_etcd::Client;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
-use druid_etcd_format::snapshot_file::Database;
 use druid_store::encrypted::{authenticate_records, outdated_snapshot, require_keys};
 use druid_store::encryption::KeyError;
 use druid_store::exclusions::{ExcludeTag, Exclusions};
@@ -412,9 +411,7 @@ impl Surveyor {
                 directory: &directory,
                 progress: &BesideEtcd(&Unobserved),
             };
-            let base = download.outline()?;
-            let state = AuthState::of_database(Database::of(&base.file));
-            state.map_err(|it| ReadError::Damaged(it.to_string()))
+            download.auth_state()
         });
         read.await
     }

@@ -316,7 +316,7 @@ fn halt_message_contains_the_remedy() {
     assert_eq!(
         last.message.as_deref().unwrap(),
         "3 snapshots failed (last error: disk 3); no member was restarted: fix the backup \
-         store, then acknowledge the halt to retry (annotate the Etcd with \
+         store or the corrupt member, then acknowledge the halt to retry (annotate the Etcd with \
          druid.gardener.cloud/acknowledge-upgrade-halt=1)"
     );
     assert_eq!(walk.events, ["UpgradeStarted", "UpgradeHalted"]);

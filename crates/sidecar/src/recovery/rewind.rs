@@ -53,7 +53,7 @@ impl Initializer {
                 MemberData::Nothing => {}
                 // etcd cannot apply the WAL. After a clean shutdown, the database has every write without it.
                 MemberData::Broken { .. } => {
-                    self.salvage_last_writes(self.seed.dir.database()).await?
+                    self.salvage_last_writes(self.seed.dir.database()).await?;
                 }
                 MemberData::Data { .. } => {
                     let Some(applied) = self.apply_wal_revocably(config).await? else {

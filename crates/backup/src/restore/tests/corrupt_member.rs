@@ -174,6 +174,38 @@ fn corrupt_user_comes_from_an_older_chain_only_if_no_user_has_changed() {
 }
 
 #[test]
+fn compaction_does_not_hide_the_users_of_a_skipped_snapshot() {
+    let history = History::puts(20);
+    let users: [(&str, &[u8]); 1] = [("a", b"\x0a\x01a")];
+
+    for (auth_revision, is_refused) in [(5, false), (6, true)] {
+        let store = Fixture::new();
+        store.put(
+            "Full-00000000-00000010-100",
+            &with_users(history.rows(10), 5, &users),
+        );
+        store.delta(&history, 11, 20, 200);
+
+        let mut rows = history.rows(20);
+        rows.values_mut().next().unwrap()[0] ^= 1;
+        store.put(
+            "Full-00000000-00000020-300",
+            &with_users(rows, auth_revision, &users),
+        );
+
+        let compacted = store.compact(&store.listing(), None);
+
+        match compacted {
+            Ok(_) => assert!(!is_refused),
+            Err(error) => assert!(
+                is_refused && error.to_string().contains("would hide"),
+                "{error}"
+            ),
+        }
+    }
+}
+
+#[test]
 fn collection_keeps_the_last_intact_chain_and_thins_out_the_corrupt_snapshots() {
     let history = History::puts(800);
     for damage in ALL_DAMAGES {

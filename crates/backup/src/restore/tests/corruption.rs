@@ -108,7 +108,7 @@ fn check_start(
     corruption: Option<String>,
 ) -> Result<(), String> {
     let findings = scan(fault.applied_to(member.database()).as_slice())
-        .unwrap()
+        .map_err(|error| error.to_string())?
         .findings;
 
     let Some(why) = corruption else {

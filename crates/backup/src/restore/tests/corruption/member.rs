@@ -156,6 +156,7 @@ impl Member {
         store
     }
 
+    #[expect(clippy::unwrap_in_result, reason = "only the restore may fail")]
     pub(super) fn restore(
         &mut self,
         store: &Fixture,
