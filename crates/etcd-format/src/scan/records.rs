@@ -67,8 +67,11 @@ impl Records {
         let is_contradiction = is_known(self.database.storage_version) == Some(false)
             && is_known(self.database.cluster_version) == Some(true);
 
-        is_contradiction
-            .then(|| malformed("storageVersion", RestoreImpact::Impossible, Versions::None))
+        // Since 3.6, etcd refuses a storage version that it cannot migrate.
+        is_contradiction.then(|| Finding {
+            may_fail: Versions::Since(V3_6),
+            ..malformed("storageVersion", RestoreImpact::Impossible, Versions::None)
+        })
     }
 
     /// Checks the row that is at `position` in its bucket.

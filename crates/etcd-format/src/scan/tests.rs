@@ -231,6 +231,13 @@ fn unknown_storage_version_is_corruption_only_in_a_known_cluster() {
 
     let known = content.clone().row("cluster", b"clusterVersion", b"3.6.0");
     assert_eq!(verdict(&known.scan()).1, Impossible);
+    let findings = known.scan().findings;
+    assert!(
+        findings
+            .possibly_preventing_start(Some(Minor::new(3, 7)))
+            .is_some()
+    );
+
     let future = content.row("cluster", b"clusterVersion", b"7.6.0");
     assert_eq!(future.scan().findings, Findings::default());
 }
