@@ -8,6 +8,7 @@
 //! <parent>/<name>.before-<UTC time>-<n>           moved aside; see `druid old-data`
 //! <data directory>/member/left_in_store           the last backup revision that a restore deliberately skipped
 //! <data directory>/member/scan_report             the corruption that a scan has found while etcd was running
+//! <data directory>/member/start_failed            exists if etcd has failed to start on this data as the seed of a recovery
 //! <parent>/safe_guard                             the namespace that owns the volume
 //! <parent>/lease_uid                              the UID of the member Lease with which etcd last ran
 //! <parent>/corruption_report                      the last corrupt data that the member has replaced
@@ -31,6 +32,7 @@ pub(crate) mod markers;
 mod member_files;
 pub mod old_data;
 mod rebuild;
+mod records;
 mod removal_marks;
 mod scan_report;
 mod separate_wal;

@@ -1,9 +1,7 @@
 //! What a volume records about recoveries, moves, corruption and its member Lease. The files are next to the data
 //! directory, so they outlast a rejoin.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
 
 use druid_sidecar_core::continuity::TaskHold;
 use druid_sidecar_core::corruption::CorruptionReport;
@@ -11,7 +9,7 @@ use druid_sidecar_core::recovery::OrderRecord;
 use druid_sidecar_core::shared::VolumeRecord;
 use jiff::Timestamp;
 
-use super::{DataDir, DataDirError, step, sync_dir};
+use super::{DataDir, DataDirError, records};
 
 /// The file that contains the last recovery order.
 const RECOVERED: &str = "recovered";
@@ -128,38 +126,15 @@ impl DataDir {
     }
 
     fn read_record(&self, name: &str) -> Result<Option<String>, DataDirError> {
-        let path = self.parent.join(name);
-        match fs::read(&path) {
-            Ok(text) => Ok(Some(String::from_utf8_lossy(&text).into_owned())),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(DataDirError::io(&path)(error)),
-        }
+        records::read(&self.parent, name)
     }
 
     fn remove_record(&self, name: &str) -> Result<(), DataDirError> {
-        let path = self.parent.join(name);
-        fs::remove_file(&path).map_err(DataDirError::io(&path))?;
-        sync_dir(&self.parent)
+        records::remove(&self.parent, name)
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), DataDirError> {
-        let path = self.parent.join(name);
         fs::create_dir_all(&self.parent).map_err(DataDirError::io(&self.parent))?;
-        // Write and rename, so that a partial file is never read.
-        let part = self.parent.join(format!("{name}.part"));
-        let written = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&part)
-            .and_then(|mut file| {
-                file.write_all(text.as_bytes())?;
-                file.sync_all()
-            });
-        written.map_err(DataDirError::io(&part))?;
-        step();
-        fs::rename(&part, &path).map_err(DataDirError::io(&path))?;
-        sync_dir(&self.parent)
+        records::write(&self.parent, name, text)
     }
 }

@@ -1,41 +1,25 @@
 //! The result of the last scan of a running member. The file is inside the data directory, so it is moved aside with the data.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-
 use druid_sidecar_core::maintenance::integrity::ScanReport;
-use tempfile::NamedTempFile;
 
-use super::{DataDir, DataDirError, sync_dir};
+use super::{DataDir, DataDirError, records};
 
-const REPORT: &str = "member/scan_report";
+const REPORT: &str = "scan_report";
 
 impl DataDir {
     /// Returns `None` if the file is missing or invalid.
     pub fn scan_report(&self) -> Result<Option<ScanReport>, DataDirError> {
-        let path = self.file(REPORT);
-        match fs::read(&path) {
-            Ok(json) => Ok(serde_json::from_slice(&json).ok()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(DataDirError::io(&path)(error)),
-        }
+        let text = records::read(&self.file("member"), REPORT)?;
+        Ok(text.and_then(|text| serde_json::from_str(&text).ok()))
     }
 
-    /// Replaces the file atomically, because a heartbeat that read a partial file would withdraw the report.
     pub fn record_scan_report(&self, report: Option<&ScanReport>) -> Result<(), DataDirError> {
-        let path = self.file(REPORT);
         let directory = self.file("member");
-        let Some(report) = report else {
-            return fs::remove_file(&path).map_err(DataDirError::io(&path));
-        };
-
-        let write = || -> io::Result<File> {
-            let mut file = NamedTempFile::new_in(&directory)?;
-            file.write_all(&serde_json::to_vec(report)?)?;
-            file.as_file().sync_all()?;
-            Ok(file.persist(&path)?)
-        };
-        write().map_err(DataDirError::io(&path))?;
-        sync_dir(&directory)
+        match report {
+            Some(report) => {
+                records::write(&directory, REPORT, &serde_json::json!(report).to_string())
+            }
+            None => records::remove(&directory, REPORT),
+        }
     }
 }
