@@ -83,13 +83,36 @@ pub(super) fn history<S: ReadAt, W>(
     mut visit: impl FnMut(RowKey, &KeyValue<'_>, &Row<'_>) -> Result<(), CopyError<S::Error, W>>,
 ) -> Result<(), CopyError<S::Error, W>> {
     reader.rows(bucket::KEY, |row: Row<'_>| {
-        let key = RowKey::parse(row.key);
-        let key = key.ok_or_else(|| CopyError::NotARevision { key: hex(row.key) })?;
-        let record = KeyValue::decode(row.value);
-        let record = record.map_err(|why| CopyError::record(&row, why))?;
-        visit(key, &record, &row)
+        visit(row_key(&row)?, &record(&row)?, &row)
     })?;
     Ok(())
+}
+
+/// Visits the rows of bucket `key` from revision `first` on. Corruption in earlier rows does not fail the walk, unless it is in
+/// the page that has `first`.
+pub(super) fn history_since<S: ReadAt, W>(
+    reader: &mut Reader<S>,
+    first: Revision,
+    mut visit: impl FnMut(RowKey, &Row<'_>) -> Result<(), CopyError<S::Error, W>>,
+) -> Result<(), CopyError<S::Error, W>> {
+    let start = RowKey::new(first, 0, false).bytes();
+    reader.last_rows(bucket::KEY, start.as_ref(), |row: Row<'_>| {
+        let key = row_key(&row)?;
+        if key.main() < first {
+            return Ok(());
+        }
+        visit(key, &row)
+    })?;
+    Ok(())
+}
+
+fn row_key<R, W>(row: &Row<'_>) -> Result<RowKey, CopyError<R, W>> {
+    RowKey::parse(row.key).ok_or_else(|| CopyError::NotARevision { key: hex(row.key) })
+}
+
+/// Decodes a row of bucket `key`.
+pub(super) fn record<'a, R, W>(row: &Row<'a>) -> Result<KeyValue<'a>, CopyError<R, W>> {
+    KeyValue::decode(row.value).map_err(|why| CopyError::record(row, why))
 }
 
 /// Converts a row of bucket `key` to the event that wrote it. A row records neither a time nor the TTL of its lease.

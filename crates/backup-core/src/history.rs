@@ -57,25 +57,31 @@ pub fn object_covering(listing: &Listing, at: Revision) -> Option<&Object> {
         })
 }
 
-/// Returns the fingerprint of a revision in a database, or `None` if the revision was compacted.
+/// Returns the fingerprint of a revision in a database, or `None` if the revision was compacted. Decodes no other
+/// record, and reads no earlier page.
 pub fn of_database<S: ReadAt>(
     source: S,
     at: Revision,
 ) -> Result<Option<Fingerprint>, CopyError<S::Error, Infallible>> {
     let mut reader = database::open(source)?;
-    let mut events = LastRevision::default();
-    database::history(&mut reader, |row, kv, _| {
-        // The row of a revision bump has no key and is not an event.
-        if row.main() == at && !kv.key.is_empty() {
-            events.push(&database::event(row, kv, None));
-        }
-        Ok(())
-    })?;
-
     let (_, compacted) = database::meta(&mut reader)?;
     if at < compacted {
         return Ok(None);
     }
+
+    let mut events = LastRevision::default();
+    database::history_since(&mut reader, at, |key, row| {
+        if key.main() != at {
+            return Ok(());
+        }
+
+        // The row of a revision bump has no key and is not an event.
+        let record = database::record(row)?;
+        if !record.key.is_empty() {
+            events.push(&database::event(key, &record, None));
+        }
+        Ok(())
+    })?;
     Ok(events.fingerprint())
 }
 

@@ -129,15 +129,10 @@ impl<S: ReadAt> Scanner<S> {
 
     fn read_last_revision(&mut self) -> Result<(), S::Error> {
         let read = self.reader.last_key(bucket::KEY);
-        match record_damage(read, Some(bucket::KEY), &mut self.findings)? {
-            Some(Some(last_key)) => {
-                self.history.check_key(&last_key, &mut self.findings);
-                Ok(())
-            }
-            // The last page is empty, so the last row is on an earlier page.
-            Some(None) => self.read_bucket(bucket::KEY),
-            None => Ok(()),
+        if let Some(key) = record_damage(read, Some(bucket::KEY), &mut self.findings)?.flatten() {
+            self.history.check_key(&key, &mut self.findings);
         }
+        Ok(())
     }
 
     fn finish(mut self) -> Scan {

@@ -1,4 +1,4 @@
-//! The report of corrupt data that a member has replaced by itself.
+//! The report of corrupt data that a member has replaced by itself, or that a restore task could not back up.
 //!
 //! The member serves again afterwards, so nothing else shows that its disk may be failing. The volume keeps its last
 //! report, and every heartbeat copies it to the member Lease, as for the report of a restore.
@@ -44,13 +44,7 @@ pub struct CorruptionReport {
 impl CorruptionReport {
     /// Returns `None` if the replaced data was not corrupt, but missing or outdated.
     pub fn new(replaced: &LocalData, repair: Repair, at: Timestamp) -> Option<Self> {
-        let mut report = Self {
-            at,
-            repair,
-            cause: excerpt(replaced.corruption()?, MAX_ERROR_CHARS),
-            database_revision: None,
-            wal_revision: None,
-        };
+        let mut report = Self::because(replaced.corruption()?, repair, at);
 
         if let LocalData::Readable { database, log, .. } = replaced {
             report.database_revision = Some(*database);
@@ -59,6 +53,17 @@ impl CorruptionReport {
             }
         }
         Some(report)
+    }
+
+    /// Returns a report on data whose revisions are unknown.
+    pub fn because(cause: &str, repair: Repair, at: Timestamp) -> Self {
+        Self {
+            at,
+            repair,
+            cause: excerpt(cause, MAX_ERROR_CHARS),
+            database_revision: None,
+            wal_revision: None,
+        }
     }
 
     pub fn from_annotations(annotations: &BTreeMap<String, String>) -> Option<Self> {

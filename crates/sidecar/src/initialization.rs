@@ -252,12 +252,15 @@ impl Initializer {
         Ok(self.release_hold(action).await?)
     }
 
-    /// Logs the corruption of replaced data, if there was any, and leaves the report for the heartbeats.
+    /// Reports the corruption of replaced data, if there was any.
     async fn report_corruption(&self, replaced: &LocalData, repair: Repair, config: &MemberConfig) {
-        let Some(report) = CorruptionReport::new(replaced, repair, clock::now()) else {
-            return;
-        };
+        if let Some(report) = CorruptionReport::new(replaced, repair, clock::now()) {
+            self.publish_corruption(report, config).await;
+        }
+    }
 
+    /// Logs a report, and leaves it for the heartbeats.
+    pub(crate) async fn publish_corruption(&self, report: CorruptionReport, config: &MemberConfig) {
         tracing::warn!(member = %config.name, "{report}");
         if let Err(error) = self.data.record_corruption(report).await {
             tracing::warn!(

@@ -214,21 +214,8 @@ impl<S: ReadAt> Reader<S> {
         };
         let (body, again) = (found.body, found.visited);
         found.visited = true;
-        let row = |element: Element<'_>| {
-            if element.flags & IS_BUCKET != 0 {
-                return Err(WalkError::Damage(BoltDamage::NestedBucket {
-                    page: element.page,
-                    element: element.number,
-                }));
-            }
-            visit(Row {
-                bucket,
-                key: element.key,
-                value: element.value,
-                value_at: element.value_at,
-            })
-            .map_err(WalkError::Visit)
-        };
+
+        let row = |element: Element<'_>| visit(row_of(bucket, &element)?).map_err(WalkError::Visit);
         match body {
             Body::Inline { page, at, length } => {
                 let bytes = filled(&mut self.buffer, length);
@@ -236,60 +223,76 @@ impl<S: ReadAt> Reader<S> {
                 read.map_err(WalkError::Read)?;
                 inline_elements(bytes, page, at, row)
             }
-            Body::Tree { root } if again => {
-                // The first visit has already claimed these pages. A new bitmap still detects cycles.
-                let mut claimed = Pages::new(self.meta.pages);
-                std::mem::swap(&mut self.claimed, &mut claimed);
-                let done = self.tree(root, row);
-                self.claimed = claimed;
-                done
-            }
-            Body::Tree { root } => self.tree(root, row),
+            Body::Tree { root } if again => self.unclaimed(|reader| reader.trees(&[root], row)),
+            Body::Tree { root } => self.trees(&[root], row),
         }
     }
 
-    /// Returns the last key of a bucket, or `None` if the bucket is missing or its last page is empty. Reads only the
-    /// path to that page.
+    /// Returns the last key of a bucket, or `None` if the bucket is missing or empty. Usually reads only the last leaf.
     pub fn last_key<V>(
         &mut self,
         bucket: &[u8],
     ) -> Result<Option<Vec<u8>>, WalkError<S::Error, V>> {
-        let found = self.buckets.iter().find(|it| it.name == bucket);
-        let mut id = match found.map(|it| it.body) {
-            Some(Body::Tree { root }) => root,
-            Some(Body::Inline { .. }) => {
-                let mut last = None;
-                self.rows(bucket, |row| {
-                    last = Some(row.key.to_vec());
-                    Ok(())
-                })?;
-                return Ok(last);
-            }
-            None => return Ok(None),
-        };
-        // A separate bitmap detects cycles and leaves earlier claims unchanged.
-        let mut claimed = Pages::new(self.meta.pages);
-        std::mem::swap(&mut self.claimed, &mut claimed);
-        let last = loop {
-            let found = self.claimed.claim(id).map_err(WalkError::Damage);
-            match found.and_then(|()| self.last_of_page(id)) {
-                Ok(LastElement::Child(child)) => id = child,
-                Ok(LastElement::Key(key)) => break Ok(key),
-                Err(error) => break Err(error),
-            }
-        };
-        self.claimed = claimed;
-        last
+        let mut last = None;
+        self.last_rows(bucket, AFTER_ETCD_KEYS, |row| {
+            last = Some(row.key.to_vec());
+            Ok(())
+        })?;
+        Ok(last)
     }
 
-    fn last_of_page<V>(&mut self, id: u64) -> Result<LastElement, WalkError<S::Error, V>> {
-        let page = self.page(id)?;
-        if page.flags == LEAF {
-            let last = page.elements(&[], &mut |_| Ok::<(), WalkError<S::Error, V>>(()))?;
-            return Ok(LastElement::Key(last.map(<[u8]>::to_vec)));
+    /// Visits the last rows of a bucket in key order: every row from the key `start` on, and some of the rows before it. Reads no
+    /// earlier leaf, so corruption there does not fail the walk.
+    pub fn last_rows<V>(
+        &mut self,
+        bucket: &[u8],
+        start: &[u8],
+        mut visit: impl FnMut(Row<'_>) -> Result<(), V>,
+    ) -> Result<(), WalkError<S::Error, V>> {
+        let found = self.buckets.iter().find(|it| it.name == bucket);
+        let Some(Body::Tree { root }) = found.map(|it| it.body) else {
+            return self.rows(bucket, visit);
+        };
+
+        let leaves = self.unclaimed(|reader| reader.last_leaves(root, start))?;
+        let row = |element: Element<'_>| visit(row_of(bucket, &element)?).map_err(WalkError::Visit);
+        self.unclaimed(|reader| reader.trees(&leaves, row))
+    }
+
+    /// Returns the last leaves of a tree in key order, from the last leaf whose first key is at most `start`. The search goes
+    /// backward instead of comparing branch keys, because a wrong branch key would hide rows.
+    fn last_leaves<V>(
+        &mut self,
+        root: u64,
+        start: &[u8],
+    ) -> Result<Vec<u64>, WalkError<S::Error, V>> {
+        let mut todo = vec![root];
+        let mut leaves = Vec::new();
+
+        while let Some(id) = todo.pop() {
+            self.claimed.claim(id)?;
+            let page = self.page(id)?;
+            if page.flags != LEAF {
+                todo.extend(page.children()?.iter().map(|child| child.id));
+                continue;
+            }
+
+            leaves.push(id);
+            if page.first_key().is_some_and(|first| first <= start) {
+                break;
+            }
         }
-        let none = BoltDamage::EmptyBranch { page: id };
-        Ok(LastElement::Child(page.children()?.pop().ok_or(none)?.id))
+
+        leaves.reverse();
+        Ok(leaves)
+    }
+
+    /// Reads pages that another walk may claim too. A separate bitmap still detects cycles.
+    fn unclaimed<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
+        let claimed = std::mem::replace(&mut self.claimed, Pages::new(self.meta.pages));
+        let result = read(self);
+        self.claimed = claimed;
+        result
     }
 
     /// The number of pages and the id of the last transaction.
@@ -299,19 +302,19 @@ impl<S: ReadAt> Reader<S> {
 
     /// Every bucket as it is stored in the root tree.
     pub(super) fn root_rows<V>(&mut self) -> Result<RootRows, WalkError<S::Error, V>> {
-        let claimed = std::mem::replace(&mut self.claimed, Pages::new(self.meta.pages));
         let mut rows = RootRows::new();
-        let done = self.tree(self.meta.root, |element| {
-            rows.insert(element.key.to_vec(), element.value.to_vec());
-            Ok(())
-        });
-        self.claimed = claimed;
-        done.map(|()| rows)
+        self.unclaimed(|reader| {
+            reader.trees(&[reader.meta.root], |element| {
+                rows.insert(element.key.to_vec(), element.value.to_vec());
+                Ok(())
+            })
+        })?;
+        Ok(rows)
     }
 
     fn read_buckets<V>(&mut self) -> Result<Vec<Bucket>, WalkError<S::Error, V>> {
         let mut buckets = Vec::new();
-        self.tree(self.meta.root, |element| {
+        self.trees(&[self.meta.root], |element| {
             let body = bucket_body(&element)?;
             buckets.push(Bucket {
                 name: element.key.to_vec(),
@@ -323,15 +326,18 @@ impl<S: ReadAt> Reader<S> {
         Ok(buckets)
     }
 
-    /// Visits the leaf elements of a tree in order. The walk is iterative, because a chain of pages may be as long as
+    /// Visits the leaf elements of adjacent trees in order. The walk is iterative, because a chain of pages may be as long as
     /// the file. Pages are claimed when they are pushed, so the page count bounds the stack.
-    fn tree<V>(
+    fn trees<V>(
         &mut self,
-        root: u64,
+        roots: &[u64],
         mut visit: impl FnMut(Element<'_>) -> Result<(), WalkError<S::Error, V>>,
     ) -> Result<(), WalkError<S::Error, V>> {
-        self.claimed.claim(root)?;
-        let mut todo: Vec<(u64, Option<BranchKey>)> = vec![(root, None)];
+        let mut todo: Vec<(u64, Option<BranchKey>)> = Vec::new();
+        for root in roots.iter().rev() {
+            self.claimed.claim(*root)?;
+            todo.push((*root, None));
+        }
         let mut last = Vec::new();
 
         while let Some((id, bound)) = todo.pop() {
@@ -400,10 +406,25 @@ impl<S: ReadAt> Reader<S> {
     }
 }
 
-enum LastElement {
-    Key(Option<Vec<u8>>),
-    Child(u64),
+/// Fails for a nested bucket, which etcd never creates.
+fn row_of<'a>(bucket: &'a [u8], element: &Element<'a>) -> Result<Row<'a>, BoltDamage> {
+    if element.flags & IS_BUCKET != 0 {
+        return Err(BoltDamage::NestedBucket {
+            page: element.page,
+            element: element.number,
+        });
+    }
+
+    Ok(Row {
+        bucket,
+        key: element.key,
+        value: element.value,
+        value_at: element.value_at,
+    })
 }
+
+/// etcd's keys start with text, or with a positive number in big-endian order. A higher key only lengthens a search.
+const AFTER_ETCD_KEYS: &[u8] = &[0xff];
 
 /// This exceeds the largest raft message, and so any row. A larger page is corrupt and is not allocated.
 const LARGEST_PAGE: usize = 1 << 30;

@@ -443,3 +443,41 @@ fn corruption_that_hides_no_row_fails_no_walk() {
         assert_eq!(rows(&bytes).unwrap().len(), 4);
     }
 }
+
+/// Returns `None` if the walk meets corruption.
+fn last_keys(pages: &[Vec<u8>], start: &[u8]) -> Option<String> {
+    let bytes = file(pages);
+    let mut reader = Reader::open::<Infallible>(&bytes[..]).unwrap();
+
+    let mut keys = Vec::new();
+    let walked = reader.last_rows(b"big", start, |row| {
+        keys.extend(row.key);
+        Ok::<(), Infallible>(())
+    });
+    walked.is_ok().then(|| String::from_utf8(keys).unwrap())
+}
+
+#[test]
+fn last_rows_are_readable_behind_a_corrupt_leaf() {
+    let mut pages = sound();
+    pages[2].fill(0);
+
+    assert_eq!(last_keys(&pages, b"c").unwrap(), "c");
+    assert_eq!(last_keys(&pages, b"b"), None);
+}
+
+#[test]
+fn wrong_branch_key_hides_none_of_the_last_rows() {
+    let mut pages = sound();
+    pages[1] = branch(3, &[(b"a", 4), (b"a", 5)]);
+
+    assert_eq!(last_keys(&pages, b"b").unwrap(), "abc");
+}
+
+#[test]
+fn last_rows_precede_an_empty_last_leaf() {
+    let mut pages = sound();
+    pages[3] = leaf(5, 0, &[]);
+
+    assert_eq!(last_keys(&pages, b"z").unwrap(), "ab");
+}

@@ -71,7 +71,7 @@ impl<'a> Page<'a> {
     }
 
     /// Returns the first key of a branch or a leaf, unless that key is missing or outside of the page.
-    fn first_key(&self) -> Option<&'a [u8]> {
+    pub(super) fn first_key(&self) -> Option<&'a [u8]> {
         if self.count == 0 {
             return None;
         }

@@ -97,12 +97,6 @@ impl Reports {
         (0..spec.replicas).filter_map(of_member).collect()
     }
 
-    pub fn has_unreadable_pages(&self) -> bool {
-        self.corrupt
-            .iter()
-            .any(|(_, report)| report.has_unreadable_pages)
-    }
-
     /// Names each corrupt member with its findings. Returns `None` if there is no such member.
     pub fn describe_corruption(&self) -> Option<String> {
         let describe = |(pod, report): &(String, ScanReport)| {

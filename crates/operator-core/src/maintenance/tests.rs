@@ -290,7 +290,6 @@ fn corrupt_member_is_named_until_its_lease_has_another_member() {
         member: MemberId(0xa1),
         findings: "revision 7 is missing".to_owned(),
         missing_revision: druid_etcd_format::Revision::new(5),
-        has_unreadable_pages: false,
         failing_versions: Vec::new(),
     }));
     let mut status = EtcdStatus::default();

@@ -5,7 +5,7 @@
 //! inside the data directory, so the report outlasts a restart, and is moved aside with the data.
 
 use druid_etcd_format::Revision;
-use druid_etcd_format::scan::{Defect, Findings, RestoreImpact};
+use druid_etcd_format::scan::Findings;
 use druid_upgrade::etcd::member::MemberId;
 use druid_upgrade::etcd::version::{MINORS, Minor};
 use druid_util::lines::excerpt;
@@ -22,8 +22,6 @@ pub struct ScanReport {
     pub findings: String,
     /// A revision whose rows are lost. A full snapshot shows that loss only until etcd compacts this revision.
     pub missing_revision: Option<Revision>,
-    /// Whether the rows after a corrupt page are unreadable, so that a restore task may not find the last writes.
-    pub has_unreadable_pages: bool,
     /// The versions of etcd that may fail to start on the database.
     pub failing_versions: Vec<Minor>,
 }
@@ -45,10 +43,6 @@ impl ScanReport {
             member,
             findings: excerpt(&findings.to_string(), Self::MAX_CHARS),
             missing_revision: findings.missing_revision(),
-            has_unreadable_pages: findings.iter().any(|finding| {
-                matches!(finding.defect, Defect::Pages(_))
-                    && finding.restore == RestoreImpact::Impossible
-            }),
             failing_versions: MINORS
                 .iter()
                 .copied()

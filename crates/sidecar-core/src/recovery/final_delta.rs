@@ -1,14 +1,13 @@
 //! Builds a delta snapshot from the database of a stopped member, for the writes that its snapshotter has missed.
 //!
-//! Only the records of those writes are decoded, so that a corrupt record elsewhere does not lose them.
+//! Only the pages and the records of those writes are read, so that corruption elsewhere does not lose them.
 
 use std::collections::BTreeMap;
 
 use druid_backup_core::database::{compaction_revision, event};
 use druid_backup_core::delta::{Encoder, Event};
-use druid_backup_core::history::{Fingerprint, LastRevision};
 use druid_etcd_format::Revision;
-use druid_etcd_format::bolt::{ReadAt, Reader};
+use druid_etcd_format::bolt::{ReadAt, Reader, WalkError};
 use druid_etcd_format::mvcc::{KeyValue, Lease, RowKey, bucket};
 use jiff::Timestamp;
 
@@ -26,7 +25,7 @@ pub fn encode<S: ReadAt + Copy>(database: S, stored: Revision, time: Timestamp) 
     }
     let mut reader = Reader::open::<NeedsFullSnapshot>(database).ok()?;
 
-    // An event is valid without the TTL of its lease.
+    // An event is valid without the TTL of its lease, so corrupt leases are skipped.
     let mut lease_ttls = BTreeMap::new();
     let lease_scan = reader.rows(bucket::LEASE, |row| {
         if let Ok(lease) = Lease::decode(row.value) {
@@ -34,18 +33,22 @@ pub fn encode<S: ReadAt + Copy>(database: S, stored: Revision, time: Timestamp) 
         }
         Ok::<_, NeedsFullSnapshot>(())
     });
-    lease_scan.ok()?;
+    if let Err(WalkError::Read(_)) = lease_scan {
+        return None;
+    }
 
     let mut encoder = Encoder::new();
     let mut delta = Vec::new();
-    let key_scan = reader.rows(bucket::KEY, |row| {
+    let start = RowKey::new(stored.next(), 0, false).bytes();
+    let key_scan = reader.last_rows(bucket::KEY, start.as_ref(), |row| {
         let row_key = RowKey::parse(row.key).ok_or(NeedsFullSnapshot)?;
         let revision = row_key.main();
         if revision <= stored {
             return Ok(());
         }
 
-        let starts_with_gap = delta.is_empty() && revision != stored.next();
+        let is_first_change = revision == stored.next() && row_key.sub() == 0;
+        let starts_with_gap = delta.is_empty() && !is_first_change;
         if starts_with_gap || delta.len() > MAX_BYTES {
             return Err(NeedsFullSnapshot);
         }
@@ -69,24 +72,4 @@ pub fn encode<S: ReadAt + Copy>(database: S, stored: Revision, time: Timestamp) 
 
     encoder.finish(&mut delta).ok()?;
     Some(delta)
-}
-
-/// Returns the fingerprint of a revision, or `None` if its rows are compacted or unreadable.
-pub fn fingerprint<S: ReadAt + Copy>(database: S, at: Revision) -> Option<Fingerprint> {
-    if compaction_revision(database).ok()? > at {
-        return None;
-    }
-    let mut reader = Reader::open::<NeedsFullSnapshot>(database).ok()?;
-
-    let mut events = LastRevision::default();
-    let key_scan = reader.rows(bucket::KEY, |row| {
-        if let Some(row_key) = RowKey::parse(row.key).filter(|key| key.main() == at) {
-            let record = KeyValue::decode(row.value).map_err(|_| NeedsFullSnapshot)?;
-            events.push(&event(row_key, &record, None));
-        }
-        Ok::<_, NeedsFullSnapshot>(())
-    });
-    key_scan.ok()?;
-
-    events.fingerprint()
 }

@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** the replaced data stays available, in the backup store or on the volume. A failed backup fails the
 //! order before the data is replaced. Of corrupt data and a learner's data, only the last writes are backed up
-//! ([`salvage`]), and the data is only moved aside.
+//! ([`salvage`]), and the data is only moved aside. If that fails, the member reports the loss.
 //!
 //! The replaced data is deleted only if all of these conditions hold:
 //! - The same attempt has backed it up, and the backup has returned a point that restores it.
@@ -15,6 +15,10 @@ use std::path::PathBuf;
 
 use druid_backup_core::point::Point;
 use druid_backup_core::timeline::Reason;
+use druid_common::clock;
+use druid_etcd_format::Revision;
+use druid_sidecar_core::corruption::{CorruptionReport, Repair};
+use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe};
 use druid_sidecar_core::recovery::{Instruction, MemberData, Order};
 
 use super::{Executed, restore_request};
@@ -22,6 +26,7 @@ use crate::data::DataError;
 use crate::initialization::{InitError, Initializer, RestoreFailure};
 use crate::mounted_config::MemberConfig;
 use crate::seed::journal::Journal;
+use crate::seed::salvage::SalvageError;
 use crate::seed::wal_replay::{AppliedDatabase, ReplayOn};
 use crate::seed::{final_backup, salvage};
 
@@ -34,6 +39,14 @@ enum ReplacedData {
     },
 }
 
+/// How the data was backed up before its replacement.
+enum FinalBackup {
+    /// The undo point, if there is one.
+    Stored(Option<Point>),
+    /// The data is corrupt. The error explains why its last writes may be missing from the backup.
+    Salvaged(Option<SalvageError>),
+}
+
 impl Initializer {
     pub(super) async fn rewind(
         &self,
@@ -43,6 +56,7 @@ impl Initializer {
         let mut journal = self.seed.journal(&instruction.task).await?;
         let data = self.data.member_data().await?;
         let mut replaced_data = ReplacedData::Keep;
+        let mut unsaved_writes = None;
 
         // After a crash, the restored data may already be in place. It must not be backed up as the previous state, so
         // such an attempt keeps the undo point in the journal, and only repeats the restore.
@@ -53,13 +67,21 @@ impl Initializer {
                 MemberData::Nothing => {}
                 // etcd cannot apply the WAL. After a clean shutdown, the database has every write without it.
                 MemberData::Broken { .. } => {
-                    self.salvage_last_writes(self.seed.dir.database()).await?;
+                    let reached = self.revision_with_wal().await?;
+                    let database = self.seed.dir.database();
+                    unsaved_writes = self.salvage_last_writes(database, reached).await?;
                 }
                 MemberData::Data { .. } => {
                     let Some(applied) = self.apply_wal_revocably(config).await? else {
                         return Ok(Executed::UntilReplay);
                     };
-                    journal.undo_point = self.back_up(applied).await?;
+                    match self.back_up(applied).await? {
+                        FinalBackup::Stored(undo_point) => journal.undo_point = undo_point,
+                        FinalBackup::Salvaged(unsaved) => {
+                            journal.undo_point = None;
+                            unsaved_writes = unsaved;
+                        }
+                    }
                     self.seed.replay.discard();
 
                     if journal.undo_point.is_some()
@@ -88,6 +110,11 @@ impl Initializer {
             }
         };
 
+        if let Some(cause) = unsaved_writes {
+            let repair = Repair::Restore(report.point.revision);
+            let loss = CorruptionReport::because(&cause.to_string(), repair, clock::now());
+            self.publish_corruption(loss, config).await;
+        }
         if let ReplacedData::DeleteIfSpaceIsShort { except } = replaced_data {
             self.free_space_for_undo(config.clone(), except).await;
         }
@@ -125,36 +152,55 @@ impl Initializer {
             .map_err(RestoreFailure::WalReplay)
     }
 
-    /// Returns the undo point, if there is one. etcd can run on a database that no restore accepts as a snapshot.
-    async fn back_up(&self, applied: AppliedDatabase) -> Result<Option<Point>, RestoreFailure> {
-        let database = applied.database.clone();
+    /// etcd can run on a database that no restore accepts as a snapshot.
+    async fn back_up(&self, applied: AppliedDatabase) -> Result<FinalBackup, RestoreFailure> {
+        let (database, revision) = (applied.database.clone(), applied.revision);
         let stored = self
             .seed
             .blocking(move |seed, runtime| final_backup::store(seed, runtime, &applied))
             .await;
 
         match stored {
+            Ok(undo_point) => Ok(FinalBackup::Stored(undo_point)),
             Err(error) if error.is_corruption() => {
                 tracing::warn!(%error, "the data is corrupt, so the restore cannot be undone");
-                self.salvage_last_writes(database).await?;
-                Ok(None)
+                let unsaved = self.salvage_last_writes(database, Some(revision)).await?;
+                Ok(FinalBackup::Salvaged(unsaved))
             }
-            stored => stored.map_err(RestoreFailure::FinalBackup),
+            Err(error) => Err(RestoreFailure::FinalBackup(error)),
         }
     }
 
-    /// Corrupt data must not block its own replacement, so the order continues without the writes that are unreadable.
-    async fn salvage_last_writes(&self, database: PathBuf) -> Result<(), RestoreFailure> {
-        let stored = self
-            .seed
-            .blocking(move |seed, runtime| salvage::store_last_writes(seed, runtime, &database));
+    /// Returns an upper bound on the revision of the data, or `None` if its WAL is unreadable.
+    async fn revision_with_wal(&self) -> Result<Option<Revision>, DataError> {
+        let LocalData::Readable {
+            log: OnDemand::Found(reached),
+            ..
+        } = self.data.inspect(&[Probe::Log]).await?
+        else {
+            return Ok(None);
+        };
+        Ok(Some(reached))
+    }
+
+    /// Returns why writes may be missing from the backup. Corrupt data must not block its own replacement, so the order continues
+    /// without them.
+    async fn salvage_last_writes(
+        &self,
+        database: PathBuf,
+        reached: Option<Revision>,
+    ) -> Result<Option<SalvageError>, RestoreFailure> {
+        let stored = self.seed.blocking(move |seed, runtime| {
+            salvage::store_last_writes(seed, runtime, &database, reached)
+        });
 
         match stored.await {
+            Ok(()) => Ok(None),
             Err(error) if error.is_permanent() => {
                 tracing::error!(%error, "the last writes of the corrupt data may be missing from the backup");
-                Ok(())
+                Ok(Some(error))
             }
-            stored => stored.map_err(RestoreFailure::Salvage),
+            Err(error) => Err(RestoreFailure::Salvage(error)),
         }
     }
 

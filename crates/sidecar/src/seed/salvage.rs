@@ -3,20 +3,19 @@
 //! Clients write until etcd stops, so the store lacks their last writes. Those are the last rows of the database, and are
 //! usually intact.
 //!
-//! **Invariant:** corrupt data never starts a timeline, never becomes a full snapshot, and is never deleted. Only a delta
-//! snapshot is stored, whose rows are all decodable and consecutive, and only on top of snapshots that have the history of
-//! the data. No undo point results, which is the only evidence on which a restore task deletes data.
+//! **Invariant:** this module starts no timeline, and stores no full snapshot. It stores only a delta snapshot whose rows are all
+//! decodable and consecutive, and only on top of snapshots that have the history of the data. No undo point results, which is the
+//! only evidence on which a restore task deletes data.
 
 use std::io;
 use std::path::Path;
 
-use druid_backup_core::history::{History, object_covering};
+use druid_backup_core::history::{History, object_covering, of_database};
 use druid_backup_core::timeline::SelectError;
 use druid_common::files::read_at::FileAt;
 use druid_etcd::data_dir::DataDirError;
 use druid_etcd_format::Revision;
 use druid_etcd_format::scan::scan_summary;
-use druid_sidecar_core::recovery::final_delta;
 use druid_sidecar_core::recovery::lineage::own_timeline;
 use druid_store::StoreError;
 use druid_store::encrypted::require_keys;
@@ -27,6 +26,7 @@ use tokio::task::JoinError;
 use super::final_backup::{FinalBackupError, try_store_delta};
 use super::{Seed, SeedError, stored_fingerprint};
 use crate::data::cluster_id;
+use crate::verifier::Verifier;
 
 #[derive(Debug, Error)]
 pub(crate) enum SalvageError {
@@ -38,6 +38,10 @@ pub(crate) enum SalvageError {
     UnknownHistory(Revision),
     #[error("the revisions {first} to {last} are unreadable or too large")]
     Unreadable { first: Revision, last: Revision },
+    #[error("the WAL may have the revisions {first} to {last}, which the database lacks")]
+    OnlyInWal { first: Revision, last: Revision },
+    #[error("the WAL is unreadable, and may have writes after revision {0}")]
+    UnreadableWal(Revision),
     #[error(transparent)]
     Timeline(#[from] SelectError),
     #[error(transparent)]
@@ -61,6 +65,8 @@ impl SalvageError {
             Self::UnknownRevision
             | Self::UnknownHistory(_)
             | Self::Unreadable { .. }
+            | Self::OnlyInWal { .. }
+            | Self::UnreadableWal(_)
             | Self::Timeline(_)
             | Self::DataDir(_)
             | Self::Io(_) => true,
@@ -69,15 +75,36 @@ impl SalvageError {
     }
 }
 
-/// Stores the revisions of the database that its timeline lacks. Blocks, and is idempotent.
+/// Stores the revisions of the database that its timeline lacks, and fails unless the store then has every write. `reached` is an
+/// upper bound on the revision of the data with its WAL, if that is readable. Blocks, and is idempotent.
 pub(crate) fn store_last_writes(
     seed: &Seed,
     runtime: &Handle,
     database: &Path,
+    reached: Option<Revision>,
 ) -> Result<(), SalvageError> {
     let Some(store) = &seed.store else {
         return Ok(());
     };
+    let stored = extend_timeline(seed, store, runtime, database)?;
+
+    match reached {
+        Some(last) if last <= stored => Ok(()),
+        Some(last) => Err(SalvageError::OnlyInWal {
+            first: stored.next(),
+            last,
+        }),
+        None => Err(SalvageError::UnreadableWal(stored)),
+    }
+}
+
+/// Returns the last revision of the timeline, which is at least that of the database.
+fn extend_timeline(
+    seed: &Seed,
+    store: &Verifier,
+    runtime: &Handle,
+    database: &Path,
+) -> Result<Revision, SalvageError> {
     let database = FileAt::open(database)?;
     let summary = scan_summary(&database)?;
     if summary.findings.preventing_restore().is_some() {
@@ -95,14 +122,14 @@ pub(crate) fn store_last_writes(
         .last()
         .ok_or(SalvageError::UnknownHistory(revision))?;
     if last_stored >= revision {
-        return Ok(());
+        return Ok(last_stored);
     }
 
     let stored = match object_covering(&listing, last_stored) {
         Some(object) => stored_fingerprint(store, runtime, object, Some(last_stored))?,
         None => None,
     };
-    let local = final_delta::fingerprint(&database, last_stored);
+    let local = of_database(&database, last_stored).unwrap_or_default();
     if stored.map(|stored| stored.compare(local)) != Some(History::Same) {
         return Err(SalvageError::UnknownHistory(revision));
     }
@@ -114,5 +141,5 @@ pub(crate) fn store_last_writes(
             last: revision,
         });
     }
-    Ok(())
+    Ok(revision)
 }

@@ -118,7 +118,7 @@ struct IsolatedRun {
 /// A database that has all writes of the member.
 pub(crate) struct AppliedDatabase {
     pub(crate) database: PathBuf,
-    pub(super) revision: Revision,
+    pub(crate) revision: Revision,
 }
 
 impl WalReplay {

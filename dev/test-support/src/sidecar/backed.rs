@@ -53,8 +53,8 @@ pub fn names(member: &Pod) -> Vec<String> {
     names
 }
 
-/// Returns etcd's response, which may be an error.
-pub fn try_call(member: &Pod, path: &str, body: &Value) -> Value {
+/// Returns the body of etcd's response.
+pub fn post(member: &Pod, path: &str, body: &Value) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", member.client)).unwrap();
     stream
         .set_read_timeout(Some(Duration::from_secs(15)))
@@ -70,8 +70,13 @@ pub fn try_call(member: &Pod, path: &str, body: &Value) -> Value {
     .unwrap();
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();
-    let (_, json) = text.split_once("\r\n\r\n").unwrap();
-    serde_json::from_str(json).unwrap()
+    let (_, response) = text.split_once("\r\n\r\n").unwrap();
+    response.to_owned()
+}
+
+/// Returns etcd's response, which may be an error.
+pub fn try_call(member: &Pod, path: &str, body: &Value) -> Value {
+    serde_json::from_str(&post(member, path, body)).unwrap()
 }
 
 pub fn call(member: &Pod, path: &str, body: &Value) -> Value {

@@ -1,11 +1,13 @@
 //! The report of a corrupt member, and seed orders on its data.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use druid_sidecar_core::corruption::CorruptionReport;
 use druid_sidecar_core::maintenance::LeaseAnnotation as _;
 use druid_sidecar_core::maintenance::integrity::ScanReport;
 use test_support::damage::Damage;
-use test_support::sidecar::backed::{everything, names};
+use test_support::sidecar::backed::{everything, names, post};
 
 use super::rewind::Single;
 use super::*;
@@ -22,19 +24,26 @@ fn start_filled(name: &'static str) -> Single {
     single
 }
 
-/// etcd commits its database before it computes a hash.
+/// etcd commits its database before it sends a snapshot. Unlike a hash, a snapshot does not crash it on a corrupt page.
 fn commit(member: &Pod) {
-    call(member, "/v3/maintenance/hash", &json!({}));
+    post(member, "/v3/maintenance/snapshot", &json!({}));
 }
 
 fn database(member: &Pod) -> PathBuf {
     member.data_dir().join("member/snap/db")
 }
 
-fn corruption(single: &Single) -> Option<ScanReport> {
+fn annotations(single: &Single) -> BTreeMap<String, String> {
     let lease = single.namespace.leases().remove("a-0").unwrap();
-    let annotations = serde_json::from_value(lease["metadata"]["annotations"].clone());
-    ScanReport::read(&annotations.unwrap_or_default())
+    serde_json::from_value(lease["metadata"]["annotations"].clone()).unwrap_or_default()
+}
+
+fn corruption(single: &Single) -> Option<ScanReport> {
+    ScanReport::read(&annotations(single))
+}
+
+fn reported_loss(single: &Single) -> Option<String> {
+    CorruptionReport::from_annotations(&annotations(single)).map(|report| report.to_string())
 }
 
 /// Takes a full snapshot, and waits until the scan that follows it has found nothing.
@@ -69,15 +78,8 @@ fn corrupt_and_restore(single: &mut Single, damage: Damage) -> Value {
     until("the member is reported", || corruption(single).is_some());
 
     let last = put(single.member(), "last", "1");
-    let report = corruption(single).unwrap();
-    assert_eq!(report.has_unreadable_pages, damage == Damage::Page);
-    if report.has_unreadable_pages {
-        // As `doctor` advises, the writes end before the task takes its delta snapshot.
-        ask(single.member(), "/snapshot/delta");
-    } else {
-        // The test kills etcd, whereas a clean shutdown would commit the write.
-        commit(single.member());
-    }
+    // The test kills etcd, whereas a clean shutdown would commit the write.
+    commit(single.member());
 
     let outcome = single.execute(&restore_latest_state(), "done")["outcome"].take();
     assert_eq!(outcome["source"], last, "{damage:?}");
@@ -87,6 +89,7 @@ fn corrupt_and_restore(single: &mut Single, damage: Damage) -> Value {
     assert!(has(single.member(), "last"), "{damage:?}");
 
     until("the report ends", || corruption(single).is_none());
+    assert_eq!(reported_loss(single), None, "{damage:?}");
     outcome
 }
 
@@ -96,7 +99,7 @@ fn restore_repairs_each_kind_of_corruption() {
     for (name, damage) in [
         ("repair-rows", Damage::LostRows),
         ("repair-branch", Damage::BranchKey),
-        ("repair-page", Damage::Page),
+        ("repair-record", Damage::Record),
     ] {
         corrupt_and_restore(&mut start_filled(name), damage);
     }
@@ -104,8 +107,8 @@ fn restore_repairs_each_kind_of_corruption() {
 
 #[test]
 fn restore_of_a_corrupt_member_keeps_its_last_writes_and_ends_the_report() {
-    let mut single = start_filled("corrupt-record");
-    let outcome = corrupt_and_restore(&mut single, Damage::Record);
+    let mut single = start_filled("corrupt-page");
+    let outcome = corrupt_and_restore(&mut single, Damage::Page);
     let last = outcome["source"].as_i64().unwrap();
 
     // The corrupt data is neither uploaded nor deleted.
@@ -118,6 +121,27 @@ fn restore_of_a_corrupt_member_keeps_its_last_writes_and_ends_the_report() {
     assert_eq!(
         (aside(single.member()), &outcome["previous"]),
         (1, &Value::Null)
+    );
+}
+
+#[test]
+fn restore_reports_the_writes_that_only_the_wal_of_corrupt_data_has() {
+    let mut single = start_filled("corrupt-wal-only");
+    let committed = fs::read(database(single.member())).unwrap();
+    let last = put(single.member(), "only-in-the-wal", "1");
+
+    // A killed etcd leaves its last batch uncommitted.
+    single.execute(&json!({"task": "t", "order": "Hold"}), "holds");
+    fs::write(database(single.member()), committed).unwrap();
+    Damage::Page.apply(&database(single.member()));
+    single.execute(&restore_latest_state(), "done");
+
+    assert!(!has(single.member(), "only-in-the-wal"));
+    until("the loss is reported", || reported_loss(&single).is_some());
+    let loss = reported_loss(&single).unwrap();
+    assert!(
+        loss.contains(&format!("revisions {last} to {last}")),
+        "{loss}"
     );
 }
 

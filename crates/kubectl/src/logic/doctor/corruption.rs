@@ -67,7 +67,7 @@ impl CorruptionInputs<'_> {
             (false, false) => Repair::Restore {
                 timeline: current_timeline(leases),
                 // With several members, the seed may lack writes that only the corrupt members have.
-                needs_write_stop: members > 1 || self.reports.has_unreadable_pages(),
+                needs_write_stop: members > 1,
             },
             (false, true) => Repair::Unknown,
         }

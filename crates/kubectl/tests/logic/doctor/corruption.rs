@@ -13,7 +13,6 @@ fn corruption() -> ScanReport {
         member: MemberId(1),
         findings: "the record of revision 7 cannot be decoded".to_owned(),
         missing_revision: None,
-        has_unreadable_pages: false,
         failing_versions: Vec::new(),
     }
 }
@@ -86,18 +85,11 @@ fn single_member_is_restored_and_its_halted_upgrade_is_resumed() {
 
 #[test]
 fn writes_stop_first_if_the_restore_could_lose_them() {
-    let unreadable = ScanReport {
-        has_unreadable_pages: true,
-        ..corruption()
-    };
-    for report in [
-        diagnose_with(single(), &[unreadable]),
-        diagnose_with(etcd(), &[corruption(), corruption()]),
-    ] {
-        let steps = steps(&report);
-        assert!(steps[0].starts_with("stop the clients"), "{steps:?}");
-        assert_eq!(steps[1..], [RESTORE]);
-    }
+    let report = diagnose_with(etcd(), &[corruption(), corruption()]);
+
+    let steps = steps(&report);
+    assert!(steps[0].starts_with("stop the clients"), "{steps:?}");
+    assert_eq!(steps[1..], [RESTORE]);
 }
 
 #[test]

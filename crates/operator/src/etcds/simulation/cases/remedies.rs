@@ -86,7 +86,6 @@ fn corrupt_member_refuses_the_upgrade_until_its_report_ends() {
             member: MemberId(u64::from_str_radix(id, 16).unwrap()),
             findings: "a page is corrupt".to_owned(),
             missing_revision: None,
-            has_unreadable_pages: true,
             failing_versions: vec![BASE.minor],
         };
         let publish = |it: &Simulation, text: String| {
