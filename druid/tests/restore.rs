@@ -119,7 +119,7 @@ fn json_output_fields_are_stable() {
         (&["verify", &store], "snapshots/0/holds"),
         (
             &["restore", &store, "--data-dir", &data],
-            "data_dir revision base deltas events skipped_events lost rows bytes leases_added alarms \
+            "data_dir revision base deltas events skipped_events skipped_snapshots lost rows bytes leases_added alarms \
              moved_aside milliseconds",
         ),
         (

@@ -44,7 +44,7 @@ use super::listing::{Chain, Listing, Object};
 pub use super::point::read_so_far::{BaseFacts, ReadSoFar};
 use super::point::{Cause, Nearest, Target, TimeWarning, Unreachable};
 use super::timeline::TimelineId;
-pub use incomplete_base::describe_corrupt_base;
+pub use incomplete_base::{describe_corrupt_base, skipped_change_of_users};
 pub use prediction::{BackupCoverage, coverage_by_name, pending_comparison, predict};
 pub use refusal::Refusal;
 

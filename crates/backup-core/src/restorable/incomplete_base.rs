@@ -6,6 +6,7 @@
 use druid_etcd_format::scan::Findings;
 
 use super::{ReadSoFar, RestoreRequest, RestoreStep, Route};
+use crate::listing::{Chain, Listing};
 use crate::names::Key;
 
 /// Describes what the corruption in a base means for the data that is restored from that base.
@@ -16,6 +17,25 @@ pub fn describe_corrupt_base(base: &Key, findings: &Findings) -> String {
         "a restore does not use the corrupt part"
     };
     format!("{base} is corrupt ({findings}); {consequence}")
+}
+
+/// Returns a corrupt full snapshot that `chain` passes, and that has other users or roles than the chain's base. No delta
+/// records that change, so a restore of the chain lacks it.
+pub fn skipped_change_of_users(listing: &Listing, chain: &Chain, known: &ReadSoFar) -> Option<Key> {
+    let restored = *known.auth.get(&chain.base.key)?;
+    let has_other_users = |key: &&Key| {
+        let auth = known.auth.get(key);
+        auth.is_some_and(|auth| auth.differs_from(restored))
+    };
+
+    listing
+        .bases()
+        .map(|base| &base.key)
+        .take_while(|key| **key != chain.base.key)
+        .filter(|key| key.name.last() <= chain.to)
+        .filter(|key| known.damaged.contains_key(key))
+        .find(has_other_users)
+        .cloned()
 }
 
 impl RestoreRequest {

@@ -52,9 +52,16 @@ impl<F: ReadAt> Base<F> {
 }
 
 /// A full snapshot whose checksum is valid.
-struct Scanned<F> {
+pub(super) struct Scanned<F> {
     file: F,
     summary: SnapshotSummary,
+}
+
+impl<F: ReadAt> Scanned<F> {
+    /// Returns the state of the users and roles, unless corruption hides it.
+    pub(super) fn auth(&self) -> Option<AuthState> {
+        AuthState::of_database(Database::of(&self.file)).ok()
+    }
 }
 
 pub struct BaseDownload<'a> {
@@ -75,12 +82,17 @@ struct OpenSnapshot<R> {
 impl BaseDownload<'_> {
     /// Stores the complete snapshot.
     pub fn complete(&self) -> Result<Base, ReadError> {
+        self.require_restorable(self.scan_complete()?)
+    }
+
+    /// Stores the complete snapshot, also if its database is corrupt.
+    pub(super) fn scan_complete(&self) -> Result<Scanned<FileAt<Scratch>>, ReadError> {
         let mut scratch = self.scratch()?;
         let snapshot = self.open(self.stored())?;
         let digested = self.download(snapshot, |piece| scratch.append(piece))?;
 
         let file = FileAt::new(scratch).map_err(ReadError::Spool)?;
-        self.require_restorable(self.scan(file, digested)?)
+        self.scan(file, digested)
     }
 
     /// Stores only the outline.
@@ -225,7 +237,7 @@ impl BaseDownload<'_> {
     }
 
     /// Checks that a restore can copy the database, and that the database reaches the revision in the object's name.
-    fn require_restorable<F>(
+    pub(super) fn require_restorable<F>(
         &self,
         Scanned { file, summary }: Scanned<F>,
     ) -> Result<Base<F>, ReadError> {

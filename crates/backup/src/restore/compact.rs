@@ -12,7 +12,6 @@ use druid_store::encrypted::require_keys;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
-use super::base::BaseDownload;
 use super::data_dir::{ReadBackError, verify_database};
 use super::database::{self, Replayed, RestoreError};
 use super::progress::Observer;
@@ -83,7 +82,7 @@ pub fn compact(
             replayed.chain.base.key,
         )));
     }
-    if let Some(skipped) = skipped_change_of_users(source, &replayed, progress) {
+    if let Some(skipped) = replayed.skipped_users {
         return Err(CompactError::IncompleteBase(Box::new(skipped)));
     }
     let (file, revision) = (FileAt::new(file).map_err(disk)?, replayed.report.revision);
@@ -115,32 +114,4 @@ pub fn compact(
     }
     let object = upload::store(runtime, location, timeline, name, &file, progress)?;
     Ok(Compacted { replayed, object })
-}
-
-/// Returns a corrupt full snapshot that the replay has skipped, and that has other users or roles than the replay's base.
-fn skipped_change_of_users(
-    source: &RestoreSource<'_>,
-    replayed: &Replayed,
-    progress: &dyn Observer,
-) -> Option<Key> {
-    let restored = replayed.auth?;
-    let has_other_users = |object: &&Object| {
-        let download = BaseDownload {
-            runtime: source.runtime,
-            location: source.location,
-            object,
-            directory: source.spool,
-            progress,
-        };
-        download
-            .auth_state()
-            .is_ok_and(|auth| auth.differs_from(restored))
-    };
-
-    let newer = source
-        .listing
-        .bases()
-        .take_while(|base| base.key != replayed.chain.base.key);
-    let mut skipped = newer.filter(|base| replayed.corrupt.contains_key(&base.key));
-    skipped.find(has_other_users).map(|base| base.key.clone())
 }

@@ -18,6 +18,7 @@ use druid_backup_core::raft_index::{StartInputs, highest_start, recorded_start};
 use druid_backup_core::replay::{Plan, ReplayReport};
 use druid_backup_core::restorable::{
     Read, ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route, describe_corrupt_base,
+    skipped_change_of_users,
 };
 use druid_common::clock;
 use druid_etcd_format::bolt::{DrainError, Sink};
@@ -43,6 +44,8 @@ pub struct Replayed {
     pub lost: Option<Box<Refusal>>,
     /// The corrupt snapshots that the replay skipped, with the reasons.
     pub corrupt: BTreeMap<Key, String>,
+    /// A skipped full snapshot whose changes of users or roles the new database lacks.
+    pub skipped_users: Option<Key>,
     /// Why the point may not match the target time.
     pub time_warning: Option<TimeWarning>,
     /// The lineage in the database of a new cluster.
@@ -74,6 +77,18 @@ impl Replayed {
     pub fn base_warning(&self) -> Option<String> {
         let findings = &self.base.findings;
         (!findings.is_empty()).then(|| describe_corrupt_base(&self.chain.base.key, findings))
+    }
+
+    /// Describes everything that corruption has changed in the result.
+    pub fn corruption_warnings(&self) -> Vec<String> {
+        let older_users = self.skipped_users.as_ref().map(|skipped| {
+            format!(
+                "users or roles have changed between {} and the corrupt {skipped}, and the restored data lacks those \
+                 changes; repeat them",
+                self.chain.base.key
+            )
+        });
+        self.base_warning().into_iter().chain(older_users).collect()
     }
 }
 
@@ -278,6 +293,7 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
     corrupt.extend(avoided_bases(evidence.known, &chain));
 
     let replayed = Replayed {
+        skipped_users: skipped_change_of_users(source.listing, &chain, evidence.known),
         chain,
         point,
         lost,
@@ -313,7 +329,7 @@ fn report_corrupt_bases(
     for (key, why) in avoided_bases(known, &replayed.chain) {
         progress.observe(Progress::Damaged(&key, &why))?;
     }
-    if let Some(warning) = replayed.base_warning() {
+    for warning in replayed.corruption_warnings() {
         progress.warn(&warning);
     }
     Ok(())

@@ -97,8 +97,15 @@ impl<'a> Evidence<'a> {
             directory: self.spool,
             progress,
         };
-        let base = download.complete();
-        let base = base.map_err(|error| (object.key.clone(), error))?;
+        let unreadable = |error| (object.key.clone(), error);
+        let scanned = download.scan_complete().map_err(unreadable)?;
+
+        // The users of a snapshot that the restore skips show what the older chain lacks.
+        if let Some(auth) = scanned.auth() {
+            self.known.auth.insert(object.key.clone(), auth);
+        }
+
+        let base = download.require_restorable(scanned).map_err(unreadable)?;
         let compacted = compaction_revision(Database::of(&base.file))
             .map_err(|error| unreadable_database(object, error))?;
         self.known.record_base(&object.key, base.facts());

@@ -110,3 +110,28 @@ async fn no_full_snapshot_hides_a_known_loss_of_revisions() {
     };
     assert_eq!(delta.key.name.last().get(), revision + 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restarted_snapshotter_continues_after_a_corrupt_snapshot_with_users() {
+    let (fixture, ..) = corrupted(Damage::Record, |_| {}).await;
+    fixture.etcd.auth_enable("secret", D).await.unwrap();
+    let login = Login::new("root".to_owned(), "secret".to_owned());
+    let etcd = fixture.etcd.clone().with_login(Some(&login));
+    let (cluster, root, _) = fixture.stop().await;
+
+    // The new users cause a full snapshot.
+    let fixture = Fixture::through(cluster, etcd.clone(), root, |_| {}).await;
+    taken(fixture.handle.full(false, TIMEOUT).await);
+    let (cluster, root, before) = fixture.stop().await;
+
+    // Another full snapshot would be corrupt too, and would take the place of the delta.
+    let last = put(&etcd, "later", "1").await;
+    let fixture = Fixture::through(cluster, etcd, root, |_| {}).await;
+    fixture.handle.delta(TIMEOUT).await;
+    let mut state = fixture.handle.state();
+    state.wait_for(|it| !it.full_running).await.unwrap();
+    let (_cluster, _root, after) = fixture.stop().await;
+
+    assert_eq!(after.bases().count(), before.bases().count());
+    assert_eq!(after.newest().unwrap().to.get(), last);
+}

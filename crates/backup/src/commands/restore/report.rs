@@ -1,5 +1,6 @@
 //! The result of `druid restore`, as text and as JSON.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use druid_backup_core::origin::Origin;
@@ -39,6 +40,8 @@ pub(super) struct Report {
     file: Option<String>,
     base: String,
     deltas: usize,
+    /// The corrupt snapshots that the restore has skipped, each with the reason.
+    skipped_snapshots: BTreeMap<String, String>,
     rows: u64,
     events: u64,
     skipped_events: u64,
@@ -132,6 +135,11 @@ impl Report {
             file: input.naming.file().map(str::to_owned),
             base: replayed.chain.base.key.to_string(),
             deltas: replayed.chain.deltas.len(),
+            skipped_snapshots: replayed
+                .corrupt
+                .iter()
+                .map(|(key, why)| (key.to_string(), why.clone()))
+                .collect(),
             rows: replayed.rows,
             events: report.events,
             skipped_events: report.skipped,
@@ -145,7 +153,7 @@ impl Report {
             lost: replayed.lost.as_ref().map(ToString::to_string),
             alarms: report.alarms.iter().map(|it| format!("{it:?}")).collect(),
             warnings: [
-                Vec::from_iter(replayed.base_warning()),
+                replayed.corruption_warnings(),
                 warnings(args, replayed),
                 restored.announced.clone(),
             ]

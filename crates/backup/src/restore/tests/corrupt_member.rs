@@ -174,7 +174,7 @@ fn corrupt_user_comes_from_an_older_chain_only_if_no_user_has_changed() {
 }
 
 #[test]
-fn compaction_does_not_hide_the_users_of_a_skipped_snapshot() {
+fn users_of_a_skipped_snapshot_are_reported_and_no_compaction_hides_them() {
     let history = History::puts(20);
     let users: [(&str, &[u8]); 1] = [("a", b"\x0a\x01a")];
 
@@ -193,8 +193,11 @@ fn compaction_does_not_hide_the_users_of_a_skipped_snapshot() {
             &with_users(rows, auth_revision, &users),
         );
 
-        let compacted = store.compact(&store.listing(), None);
+        let warnings = store.restore().unwrap().replayed.corruption_warnings();
+        let is_reported = warnings.iter().any(|it| it.contains("users or roles"));
+        assert_eq!(is_reported, is_refused, "{warnings:?}");
 
+        let compacted = store.compact(&store.listing(), None);
         match compacted {
             Ok(_) => assert!(!is_refused),
             Err(error) => assert!(
