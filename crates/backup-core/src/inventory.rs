@@ -163,9 +163,13 @@ pub fn only_timeline(
         return Ok(listing);
     };
     let id = listing.timelines().find(wanted)?;
-    Ok(listing
-        .on(id)
-        .without(|key| listing.timelines().owner(key) != id))
+    Ok(only_selected_timeline(&listing.on(id)))
+}
+
+/// Removes the snapshots of the other timelines.
+pub fn only_selected_timeline(listing: &Listing) -> Listing {
+    let selected = listing.timeline().id;
+    listing.without(|key| listing.timelines().owner(key) != selected)
 }
 
 /// Restricts a listing to what a restore of the latest revision reads: the newest chain, and the snapshots that it
@@ -176,12 +180,11 @@ pub fn only_newest(listing: &Listing) -> Listing {
         Kind::Delta { start } => start,
     };
     let suspect = listing.newer_with_lower_revision().map(first).min();
-    let (timeline, base) = (listing.timeline().id, listing.bases().next());
-    listing.without(|key| {
+    let base = listing.bases().next();
+    only_selected_timeline(listing).without(|key| {
         let is_covered =
             base.is_some_and(|it| *key != it.key && key.name.last() <= it.key.name.last());
-        listing.timelines().owner(key) != timeline
-            || (is_covered && suspect.is_none_or(|it| key.name.last() < it))
+        is_covered && suspect.is_none_or(|it| key.name.last() < it)
     })
 }
 

@@ -4,6 +4,7 @@ mod guards;
 mod summary;
 mod transfer;
 
+use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -172,8 +173,12 @@ async fn open_and_copy(args: &Args) -> Result<CopySummary, CopyError> {
 
     // A restore from the copy needs the older chain that the limits could exclude.
     let has_limits = limits.streams.is_some() || limits.age.is_some();
-    let ignores_limits =
-        has_limits && has_corrupt_newest_database(&from, &source, args.to.temporary()).await;
+    let newest = if has_limits {
+        scan_newest_database(&from, &source, args.to.temporary()).await
+    } else {
+        Ok(None)
+    };
+    let ignores_limits = matches!(newest, Ok(Some(Integrity::CorruptAtSource { .. })));
     let limits = if ignores_limits {
         Limits::default()
     } else {
@@ -200,6 +205,11 @@ async fn open_and_copy(args: &Args) -> Result<CopySummary, CopyError> {
     if ignores_limits {
         summary.warn(LIMITS_IGNORED);
     }
+    if let Err(error) = newest {
+        summary.warn(&format!(
+            "the newest full snapshot was not scanned for corruption ({error}); run `druid verify` on the destination"
+        ));
+    }
     if source.snapshots().is_empty() {
         summary.warn(EMPTY_SOURCE);
     } else if wait_timed_out {
@@ -219,16 +229,24 @@ const EMPTY_SOURCE: &str =
 const LIMITS_IGNORED: &str = "the database in the newest full snapshot is corrupt, so the limits were ignored and \
     the older backups were copied too; run `druid verify` on the source";
 
-/// A snapshot that cannot be read, for example without its key, does not count as corrupt. The copy reports a wrong checksum.
-async fn has_corrupt_newest_database(from: &Location, source: &Listing, temporary: &Path) -> bool {
+/// Returns `None` if a scan is of no use. Fails if the temporary directory is unusable.
+async fn scan_newest_database(
+    from: &Location,
+    source: &Listing,
+    temporary: &Path,
+) -> io::Result<Option<Integrity>> {
     // Without an older full snapshot, there is no chain to fall back to.
     let mut bases = source.bases();
     let (Some(newest), Some(_older)) = (bases.next(), bases.next()) else {
-        return false;
+        return Ok(None);
     };
 
-    let checked = integrity::check(from.clone(), newest.clone(), temporary.to_owned()).await;
-    matches!(checked, Ok(Ok((Integrity::CorruptAtSource { .. }, _))))
+    match integrity::check(from.clone(), newest.clone(), temporary.to_owned()).await? {
+        Ok((integrity, _)) => Ok(Some(integrity)),
+        Err(ReadError::Spool(error)) => Err(error),
+        // The copy needs no key, and reports any other failure to read the snapshot itself.
+        Err(ReadError::Store(_) | ReadError::Damaged(_)) => Ok(None),
+    }
 }
 
 struct ListedSource {

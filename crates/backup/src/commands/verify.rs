@@ -159,9 +159,8 @@ async fn verify(args: &Args) -> Result<(Inventory, Naming), VerifyError> {
         })
     };
     let reading = tokio::task::spawn_blocking(move || {
-        let mut fallback = newest
-            .then(|| whole_timeline(&listing, timeline))
-            .transpose()?;
+        let whole = inventory::only_timeline(listing.clone(), timeline)?;
+        let mut fallback = newest.then(|| inventory::only_selected_timeline(&whole));
         let mut listing = scope(listing)?;
         loop {
             let known = read_all(&runtime, &location, &listing, &directory)?;
@@ -202,15 +201,6 @@ async fn verify(args: &Args) -> Result<(Inventory, Naming), VerifyError> {
         }
     });
     reading.await?
-}
-
-fn whole_timeline(
-    listing: &Listing,
-    timeline: Option<TimelineSelector>,
-) -> Result<Listing, SelectError> {
-    let listing = inventory::only_timeline(listing.clone(), timeline)?;
-    let selected = listing.timeline().id;
-    Ok(listing.without(|key| listing.timelines().owner(key) != selected))
 }
 
 fn has_corrupt_newest_base(listing: &Listing, known: &ReadSoFar) -> bool {
