@@ -30,6 +30,7 @@ pub use helm::{helm, helm_4_in, helm_in};
 pub use kustomize::kustomize;
 pub use layout::Layout;
 pub use name::{ClusterName, NameError};
+pub use node::cgroup::ClientWeight;
 pub use node::{NoContainerSupport, Node, NodeError, Partition, Storage, Traces, Worker};
 pub use store::{alibaba, fake_gcs_server, versitygw};
 pub use tools::{COREDNS, ToolsError};

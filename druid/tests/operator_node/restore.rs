@@ -14,7 +14,7 @@ use kube::runtime::reflector::{self, Store};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Client, ResourceExt as _};
 use serde_json::{Value, json};
-use testbed::cluster::ControlPlane;
+use testbed::cluster::{ClientWeight, ControlPlane};
 use tokio::runtime::Runtime;
 
 use super::docs::{Shell, backed_up};
@@ -82,6 +82,7 @@ fn deleted_objects_return_under_a_running_api_server_and_the_restore_can_be_undo
     let (writer, shell) = (backed_up(&ns), Shell::new(&ns));
     let directory = tempfile::tempdir().unwrap();
     let url = format!("http://{}:2379", ns.client("main"));
+    let _weight = ClientWeight::acquire().unwrap();
     let server = ControlPlane::start_with_etcd(directory.path(), url, &[]).unwrap();
     let kubectl = |line: &str| {
         eventually(line, || {

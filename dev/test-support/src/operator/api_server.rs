@@ -17,7 +17,7 @@ use http::Request;
 use kube::Client;
 use serde_json::Value;
 use tempfile::TempDir;
-use testbed::cluster::ControlPlane;
+use testbed::cluster::{ClientWeight, ControlPlane};
 use tokio::runtime::Runtime;
 
 use self::member_logs::MemberLogs;
@@ -90,6 +90,7 @@ pub struct ApiServer<'a> {
     runtime: Runtime,
     control_plane: ControlPlane,
     _directory: TempDir,
+    _weight: ClientWeight,
 }
 
 impl<'a> ApiServer<'a> {
@@ -100,6 +101,7 @@ impl<'a> ApiServer<'a> {
         tls: Option<Tls>,
         writes_per_second: u32,
     ) -> Self {
+        let weight = ClientWeight::acquire().unwrap();
         let directory = tempfile::tempdir().unwrap();
         let (scheme, flags) = match &tls {
             Some(tls) => ("https", write_credentials(directory.path(), tls)),
@@ -136,6 +138,7 @@ impl<'a> ApiServer<'a> {
             runtime,
             control_plane,
             _directory: directory,
+            _weight: weight,
         }
     }
 

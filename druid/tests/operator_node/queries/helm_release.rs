@@ -11,7 +11,7 @@ use test_support::operator::etcd::{self, Address};
 use test_support::operator::namespace::Namespace;
 use test_support::stores::{BUCKET, S3_KEY, S3_SECRET, S3Server};
 use test_support::workdir::succeed;
-use testbed::cluster::{ControlPlane, helm_4_in};
+use testbed::cluster::{ClientWeight, ControlPlane, helm_4_in};
 use testbed::relay::{Mode, Relay};
 
 use super::query_pods;
@@ -50,6 +50,7 @@ fn deleted_release_returns_with_two_commands_and_can_be_upgraded() {
     let start_revision = etcd::revision(&Address::plain(ns.client("main"))).unwrap();
     let members = ns.pods("main");
     let directory = tempfile::tempdir().unwrap();
+    let _weight = ClientWeight::acquire().unwrap();
     let workload = start_workload_cluster(&ns, &shell, directory.path());
     let helm = |verb: &str| {
         let mut helm = helm_4_in(workload.layout()).unwrap();

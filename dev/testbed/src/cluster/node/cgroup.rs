@@ -1,6 +1,8 @@
 //! Manages a node's cgroups: one directory per hierarchy, under which the kubelet creates the cgroups of pods. The
 //! kernel does not remove cgroups when their processes exit.
 
+mod client_weight;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -8,12 +10,15 @@ use std::time::{Duration, Instant};
 use thiserror::Error;
 
 use super::super::process::Identity;
+pub use client_weight::ClientWeight;
 
 const MOUNTED: &str = "/sys/fs/cgroup";
-/// A cgroup's name is this prefix and the name of the node's init process.
+/// A cgroup's name is this prefix and the name of the process that owns it, such as a node's init process.
 const PREFIX: &str = "druid-";
 /// A cgroup stays busy briefly after its processes exit.
 const EMPTY_WITHIN: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+const PROCESSES: &str = "cgroup.procs";
 /// The CPU weight files of cgroup v1 and v2, with their defaults.
 const SHARES: [(&str, u32); 2] = [("cpu.shares", 1024), ("cpu.weight", 100)];
 /// The group of the node's own processes: the control plane, kubelet and containerd.
@@ -84,40 +89,57 @@ pub(crate) fn create(init: &Identity) -> Result<(), CgroupError> {
     for hierarchy in hierarchies()? {
         let path = hierarchy.join(name(init));
         std::fs::create_dir(&path).map_err(failed(&path))?;
-        for (file, default) in SHARES {
-            if path.join(file).exists() {
-                let system = path.join(SYSTEM);
-                std::fs::create_dir(&system).map_err(failed(&system))?;
-                for (group, share) in [&path, &system].into_iter().zip(shares(default)) {
-                    let file = group.join(file);
-                    // In cgroup v2, the file exists only if the parent enables the controller.
-                    if file.exists() {
-                        std::fs::write(&file, share.to_string()).map_err(failed(&file))?;
-                    }
-                }
-            }
+
+        if weight_file(&path).is_some() {
+            let system = path.join(SYSTEM);
+            std::fs::create_dir(&system).map_err(failed(&system))?;
+            set_weight(&path, node_weight)?;
+            set_weight(&system, system_weight)?;
         }
     }
     Ok(())
 }
 
-/// Returns the CPU weights of the node, and of its system processes relative to its pods.
-fn shares(default: u32) -> [u32; 2] {
-    if std::env::var_os(xtask::CROWDED).is_some() {
-        // Members have deadlines, and when many pods start at once the API server would not answer for seconds.
-        [10 * default, 10 * default]
+/// Returns the cgroup's weight file and its default. In cgroup v2, the file exists only if the parent enables the controller.
+fn weight_file(group: &Path) -> Option<(PathBuf, u32)> {
+    let mut files = SHARES
+        .into_iter()
+        .map(|(file, default)| (group.join(file), default));
+    files.find(|(file, _)| file.exists())
+}
+
+fn set_weight(group: &Path, from_default: fn(u32) -> u32) -> Result<(), CgroupError> {
+    let Some((file, default)) = weight_file(group) else {
+        return Ok(());
+    };
+    std::fs::write(&file, from_default(default).to_string()).map_err(failed(&file))
+}
+
+/// Beside other tests, members would miss their deadlines. Otherwise write gaps are measured, so the node must not starve the
+/// clients, which have separate machines in production.
+fn node_weight(default: u32) -> u32 {
+    if is_crowded() { 10 * default } else { default }
+}
+
+/// Returns the weight of a node's system processes relative to its pods. When the pods of many tests start at once, the API server
+/// would not respond for seconds. Otherwise the control plane must not starve the members.
+fn system_weight(default: u32) -> u32 {
+    if is_crowded() {
+        10 * default
     } else {
-        // Write gaps are measured. In production, clients and the control plane have separate machines, so the node
-        // must not starve the clients, nor the control plane the members.
-        [default, default / 4]
+        default / 4
     }
+}
+
+fn is_crowded() -> bool {
+    std::env::var_os(xtask::CROWDED).is_some()
 }
 
 /// Returns the `cgroup.procs` file that the node's system processes join.
 pub(crate) fn system(init: &Identity) -> Result<Option<PathBuf>, CgroupError> {
     let all = hierarchies()?.into_iter();
     let groups = all.map(|it| it.join(name(init)).join(SYSTEM));
-    let mut files = groups.map(|it| it.join("cgroup.procs"));
+    let mut files = groups.map(|it| it.join(PROCESSES));
     Ok(files.find(|it| it.exists()))
 }
 
@@ -130,7 +152,7 @@ pub(crate) fn remove(name: &str) -> Result<(), CgroupError> {
             if start.elapsed() > EMPTY_WITHIN {
                 return Err(failed(&path)(error));
             }
-            std::thread::sleep(Duration::from_millis(20));
+            std::thread::sleep(RETRY_PAUSE);
         }
     }
     Ok(())
