@@ -1,7 +1,6 @@
 //! Checks that span several product crates. They are not in `test-support`, on which the tests of every crate depend.
 
 pub mod goldens;
-pub mod outage;
 #[expect(
     clippy::missing_panics_doc,
     clippy::panic,

@@ -16,7 +16,6 @@ use std::net::{IpAddr, TcpStream};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
 use std::time::Duration;
 
-use druid_operator_core::election::DEFAULT_LEASE;
 use serde_json::Value;
 use testbed::cluster::processes;
 use testbed::deploy::{self, Build, NAME, NAMESPACE};
@@ -29,6 +28,8 @@ pub const NEW: &str = "3.5.27";
 /// The maximum delay between a change and its appearance in the status.
 pub const STATUS_LAG: Duration = Duration::from_secs(5);
 pub const DEPLOYMENT: &str = "deployment/druid";
+/// The default name of the leader election Lease, which is API.
+const DEFAULT_LEASE: &str = "druid-leader-election";
 
 /// Poisoned if a test panicked with exclusive access, and may have left the operator stopped or reconfigured.
 static ACCESS: RwLock<()> = RwLock::new(());

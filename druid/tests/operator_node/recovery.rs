@@ -4,6 +4,8 @@ mod ahead_of_wal;
 mod damaged;
 mod five;
 mod joined;
+#[path = "../../../crates/operator/src/etcds/simulation/outage.rs"]
+mod outage;
 mod released;
 
 use std::path::PathBuf;
@@ -14,7 +16,6 @@ use serde_json::{Value, json};
 
 use crate::operator_node::docs::{Shell, backed_up};
 use crate::operator_node::tasks::{await_success, create, create_with, task};
-use scenarios::outage;
 use test_support::docs::blocks;
 use test_support::operator::etcd::{self, Address, Tls};
 use test_support::operator::namespace::{Namespace, text};

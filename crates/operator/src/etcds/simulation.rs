@@ -12,6 +12,7 @@ mod connection;
 mod drains;
 mod image_faults;
 mod network;
+mod outage;
 mod overlaps;
 mod pod_policies;
 mod server;
@@ -35,7 +36,6 @@ use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, SeedableRng as _};
-use scenarios::outage;
 use serde_json::{Value, json};
 
 use self::cluster::Members;

@@ -1,4 +1,4 @@
-//! The assertion about outages that the simulation and the node tests share.
+//! The assertion about outages. The node tests include this file too, so it uses no item of this crate.
 
 use druid_kubectl::logic::doctor::{DoctorInputs, OverallHealth, diagnose};
 use druid_operator_core::status::Lookup;
@@ -6,11 +6,11 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 /// Any outage is reported after this time, including that of a cluster which has never had quorum.
-pub const REPORTED_WITHIN: SignedDuration = SignedDuration::from_secs(150);
+pub(crate) const REPORTED_WITHIN: SignedDuration = SignedDuration::from_secs(150);
 
 /// Checks that the condition `Ready`, which the quorum alert reads, and `doctor` report that clients cannot write.
 /// Returns the commands that `doctor` recommends.
-pub fn remedies(etcd: &Value, now: Timestamp) -> Result<Vec<String>, String> {
+pub(crate) fn remedies(etcd: &Value, now: Timestamp) -> Result<Vec<String>, String> {
     let inputs = DoctorInputs {
         etcd: etcd.clone().into(),
         pods: Lookup::Missing,
