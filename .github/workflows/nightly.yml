@@ -18,21 +18,21 @@ jobs:
         # Seeds follow from the run number, so every night has new ones and a retry has the same.
         include:
         - name: slow-1
-          command: cargo xtask test --full --shard 1/8
+          command: cargo xtask test --nightly --shard 1/8
         - name: slow-2
-          command: cargo xtask test --full --shard 2/8
+          command: cargo xtask test --nightly --shard 2/8
         - name: slow-3
-          command: cargo xtask test --full --shard 3/8
+          command: cargo xtask test --nightly --shard 3/8
         - name: slow-4
-          command: cargo xtask test --full --shard 4/8
+          command: cargo xtask test --nightly --shard 4/8
         - name: slow-5
-          command: cargo xtask test --full --shard 5/8
+          command: cargo xtask test --nightly --shard 5/8
         - name: slow-6
-          command: cargo xtask test --full --shard 6/8
+          command: cargo xtask test --nightly --shard 6/8
         - name: slow-7
-          command: cargo xtask test --full --shard 7/8
+          command: cargo xtask test --nightly --shard 7/8
         - name: slow-8
-          command: cargo xtask test --full --shard 8/8
+          command: cargo xtask test --nightly --shard 8/8
         - name: advisories
           command: cargo xtask advisories
         - name: properties

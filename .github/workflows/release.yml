@@ -11,6 +11,15 @@ env:
 jobs:
   ci:
     uses: ./.github/workflows/ci.yml
+  nightly-tier:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+    - uses: actions/checkout@v6
+      with:
+        persist-credentials: false
+    - uses: ./.github/actions/test-host
+    - run: as-root cargo xtask test --nightly nightly
   build:
     strategy:
       matrix:
@@ -49,7 +58,7 @@ jobs:
         name: build-${{ matrix.runner }}
         path: target/dist
   push:
-    needs: [ci, build, build-macos]
+    needs: [ci, nightly-tier, build, build-macos]
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     permissions:

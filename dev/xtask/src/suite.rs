@@ -1,4 +1,4 @@
-//! `cargo xtask test`: the static checks and the tests, in three tiers.
+//! `cargo xtask test`: the static checks and the tests, in four tiers.
 #![expect(clippy::print_stdout, reason = "the output of a developer command")]
 
 mod build;
@@ -8,6 +8,7 @@ mod outcome;
 mod process_tree;
 mod run;
 mod shard;
+mod targets;
 
 use std::error::Error;
 use std::process::{Command, ExitCode};
@@ -15,11 +16,12 @@ use std::time::Instant;
 
 use thiserror::Error;
 use xtask::command::{CommandError, cargo, line, succeed};
-use xtask::step_times::Step;
+use xtask::step_times::{self, Step};
 
 use self::group::{Group, Tier};
 use self::outcome::Outcome;
 use self::shard::Shard;
+use self::targets::TargetsError;
 use crate::deny;
 
 const INSTALLS: &str = "\
@@ -32,7 +34,8 @@ The suite installs the following when a test first requires it:
 /// Run the test suite: formatting, dependency policy, clippy and the tests
 ///
 /// Tests run in groups, against real etcd and Kubernetes processes. The output of each group is in
-/// target/tests. A failed test is retried once, alone; if it passes then, it is counted as flaky.
+/// target/tests. A failed test is retried once, alone; if it passes then, it is counted as flaky,
+/// which fails the run with --full or --nightly.
 /// A group that exceeds its deadline is killed, and its unfinished tests fail without a retry.
 ///
 /// A test that this machine cannot run, for example without root, is counted as skipped. If the
@@ -40,16 +43,19 @@ The suite installs the following when a test first requires it:
 #[derive(clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "command-line flags")]
 pub(crate) struct Options {
-    /// Run only the groups whose name contains one of these words, without static checks
+    /// Build and run only the groups whose name contains one of these words, without static checks
     words: Vec<String>,
     /// Run only the tests that need neither root nor a Kubernetes node, without static checks
-    #[arg(long, conflicts_with_all = ["full", "shard"])]
+    #[arg(long, conflicts_with_all = ["slow", "shard"])]
     quick: bool,
     /// Also run the slow scenarios; their groups have `slow` in their name
-    #[arg(long)]
+    #[arg(long, group = "slow")]
     full: bool,
+    /// Like --full, and also run the groups that have `nightly` in their name
+    #[arg(long, group = "slow")]
+    nightly: bool,
     /// Run only part K of N of the slow scenarios, without static checks
-    #[arg(long, value_name = "K/N", requires = "full")]
+    #[arg(long, value_name = "K/N", requires = "slow")]
     shard: Option<Shard>,
     /// Print the selected groups instead of running them
     #[arg(long)]
@@ -61,10 +67,14 @@ pub(crate) struct Options {
 
 impl Options {
     fn tier(&self) -> Tier {
-        match (self.quick, self.full) {
-            (true, _) => Tier::Quick,
-            (_, true) => Tier::Full,
-            _ => Tier::Default,
+        if self.quick {
+            Tier::Quick
+        } else if self.nightly {
+            Tier::Nightly
+        } else if self.full {
+            Tier::Full
+        } else {
+            Tier::Default
         }
     }
 
@@ -92,7 +102,7 @@ impl Options {
 #[derive(Debug, Error)]
 enum SelectionError {
     #[error(
-        "no group of the {tier} tier matches {word:?}; `cargo xtask test --full --list` prints the groups"
+        "no group of the {tier} tier matches {word:?}; `cargo xtask test --nightly --list` prints the groups"
     )]
     UnmatchedWord { word: String, tier: &'static str },
     #[error("the shard has none of the selected slow tests; use fewer shards")]
@@ -113,7 +123,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     groups.retain(|group| group.tier() <= options.tier());
     options.require_match_for_each_word(&groups)?;
     if let Some(shard) = options.shard {
-        groups.retain(|group| group.tier() == Tier::Full);
+        groups.retain(|group| group.tier() >= Tier::Full);
         groups = shard.select(groups);
         if groups.is_empty() {
             return Err(SelectionError::EmptyShard.into());
@@ -128,13 +138,14 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     let mut total = run::all(groups)?;
     total.excluded = excluded;
     println!("\nThe test suite took {} s.", started.elapsed().as_secs());
-    Ok(report(&total, std::env::var_os("CI").is_some()))
+    let in_ci = std::env::var_os("CI").is_some();
+    Ok(report(&total, options.tier(), in_ci))
 }
 
 /// Builds the tests, and returns the groups of all tiers that the options select.
-fn matching_groups(options: &Options) -> Result<Vec<Group>, CommandError> {
+fn matching_groups(options: &Options) -> Result<Vec<Group>, TargetsError> {
     let mut groups = Vec::new();
-    for binary in build::all_binaries()? {
+    for binary in build::binaries_for(&options.words)? {
         groups.extend(Group::list(&binary)?);
     }
 
@@ -167,7 +178,7 @@ fn list(mut groups: Vec<Group>) {
 fn static_checks() -> Result<(), Box<dyn Error>> {
     check(&mut cargo(["fmt", "--all", "--check"]))?;
     check(&mut deny::command()?)?;
-    for targets in ["--all-targets", build::INTEGRATION] {
+    for targets in ["--all-targets", build::SELECT_INTEGRATION] {
         let mut clippy = cargo(["clippy", "--workspace", "--locked", targets]);
         check(clippy.args(["--", "--deny=warnings"]))?;
     }
@@ -185,7 +196,7 @@ fn check(command: &mut Command) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn report(total: &Outcome, in_ci: bool) -> ExitCode {
+fn report(total: &Outcome, tier: Tier, in_ci: bool) -> ExitCode {
     if total.excluded > 0 {
         println!("skipped: {} tests of another tier or shard", total.excluded);
     }
@@ -194,18 +205,29 @@ fn report(total: &Outcome, in_ci: bool) -> ExitCode {
     }
     for test in &total.flaky {
         println!("flaky: {test}");
+        step_times::note(&format!("flaky: {test}"));
     }
     for test in &total.failed {
         println!("failed: {test}");
     }
+
     let has_forbidden_skips = in_ci && !total.unsupported.is_empty();
     if has_forbidden_skips {
         println!(
             "error: CI is set, but this machine cannot run the skipped tests that are named above"
         );
     }
+
+    // A retry can hide a real outage. The default tier tolerates that, so that one busy machine does not block a change.
+    let has_forbidden_retries = tier >= Tier::Full && !total.flaky.is_empty();
+    if has_forbidden_retries {
+        println!(
+            "error: the flaky tests passed only when they were retried; their logs are in target/tests"
+        );
+    }
+
     println!("\n{total}");
-    if total.failed.is_empty() && !has_forbidden_skips {
+    if total.failed.is_empty() && !has_forbidden_skips && !has_forbidden_retries {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
@@ -249,9 +271,21 @@ mod tests {
             excluded: 1,
             ..Outcome::default()
         };
-        assert_eq!(report(&total, true), ExitCode::SUCCESS);
+        assert_eq!(report(&total, Tier::Default, true), ExitCode::SUCCESS);
         total.unsupported.push(("a".into(), "no containers".into()));
-        assert_eq!(report(&total, false), ExitCode::SUCCESS);
-        assert_eq!(report(&total, true), ExitCode::FAILURE);
+        assert_eq!(report(&total, Tier::Default, false), ExitCode::SUCCESS);
+        assert_eq!(report(&total, Tier::Default, true), ExitCode::FAILURE);
+    }
+
+    #[test]
+    fn a_flaky_test_fails_the_slow_tiers() {
+        let total = Outcome {
+            flaky: vec!["a".to_owned()],
+            ..Outcome::default()
+        };
+
+        assert_eq!(report(&total, Tier::Default, true), ExitCode::SUCCESS);
+        assert_eq!(report(&total, Tier::Full, false), ExitCode::FAILURE);
+        assert_eq!(report(&total, Tier::Nightly, false), ExitCode::FAILURE);
     }
 }

@@ -99,13 +99,13 @@ fn install_and_rehearse(command: &str) {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "nightly: compiles a release build"]
 fn installed_druid_rehearses_where_there_is_no_etcd() {
     install_and_rehearse(&example(README, "cargo install", &[]));
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "nightly: compiles a release build from a clone"]
 fn druid_can_be_installed_from_a_git_repository() {
     let repository = Repository::of_the_tree();
     let url = format!("file://{}", repository.path.display());
@@ -183,7 +183,7 @@ fn each_crate_can_be_packaged() {
 }
 
 #[test]
-#[ignore = "slow: compiles the packages"]
+#[ignore = "nightly: compiles the packages"]
 fn druid_can_be_installed_from_its_packages() {
     let directory = tempfile::tempdir().unwrap();
     for archive in package(directory.path()) {

@@ -6,6 +6,8 @@ use serde::Deserialize;
 use xtask::command::{CommandError, cargo, line, output};
 use xtask::step_times::Step;
 
+use super::targets::{TargetsError, builds_for};
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TestBinary {
     /// The directory of the package, in which cargo would run the binary.
@@ -18,15 +20,23 @@ pub(super) struct TestBinary {
 #[derive(Deserialize)]
 struct Artifact {
     manifest_path: PathBuf,
-    target: Target,
+    target: TargetSpec,
     profile: Profile,
     executable: PathBuf,
 }
 
 #[derive(Deserialize)]
-struct Target {
-    name: String,
+pub(super) struct TargetSpec {
+    pub(super) name: String,
     kind: Vec<String>,
+}
+
+impl TargetSpec {
+    /// Returns the name of an integration test target, and the kind of any other target.
+    pub(super) fn label(&self) -> &str {
+        let kind = self.kind.last().filter(|kind| *kind != "test");
+        kind.unwrap_or(&self.name)
+    }
 }
 
 #[derive(Deserialize)]
@@ -34,16 +44,25 @@ struct Profile {
     test: bool,
 }
 
-/// Selects the target that has `test = false`, which even `--all-targets` omits.
-pub(super) const INTEGRATION: &str = "--test=integration";
+pub(super) const LIB: &str = "lib";
+/// This target has `test = false`, so even `--all-targets` omits it.
+pub(super) const INTEGRATION: &str = "integration";
+pub(super) const SELECT_INTEGRATION: &str = "--test=integration";
 
-pub(super) fn all_binaries() -> Result<Vec<TestBinary>, CommandError> {
-    // A single package would enable other features of its dependencies, and cargo would compile them again.
-    Ok([
-        binaries(&["--workspace"])?,
-        binaries(&["--workspace", INTEGRATION])?,
-    ]
-    .concat())
+/// Returns the binaries that can have a group whose name contains one of the words, or all binaries if there is no word.
+pub(super) fn binaries_for(words: &[String]) -> Result<Vec<TestBinary>, TargetsError> {
+    if words.is_empty() {
+        let regular = binaries(&["--workspace"])?;
+        let integration = binaries(&["--workspace", SELECT_INTEGRATION])?;
+        return Ok([regular, integration].concat());
+    }
+
+    let mut built = Vec::new();
+    for flags in builds_for(words)? {
+        let flags: Vec<_> = flags.iter().map(String::as_str).collect();
+        built.extend(binaries(&flags)?);
+    }
+    Ok(built)
 }
 
 /// Returns the binaries that `cargo test` runs with these flags.
@@ -60,10 +79,9 @@ pub(super) fn binaries(flags: &[&str]) -> Result<Vec<TestBinary>, CommandError> 
 
 fn parse(message: &str) -> Option<TestBinary> {
     let artifact: Artifact = serde_json::from_str(message).ok()?;
-    let Target { name, mut kind } = artifact.target;
     artifact.profile.test.then_some(TestBinary {
         directory: artifact.manifest_path.parent()?.to_owned(),
-        target: kind.pop().filter(|kind| kind != "test").unwrap_or(name),
+        target: artifact.target.label().to_owned(),
         path: artifact.executable,
     })
 }

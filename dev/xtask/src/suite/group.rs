@@ -13,7 +13,7 @@ use std::time::Duration;
 use rustix::fs::{Access, access, statvfs};
 use xtask::command::{CommandError, output};
 
-use super::build::TestBinary;
+use super::build::{INTEGRATION, LIB, TestBinary};
 
 /// The total [`Group::slots`] that run at the same time. Most tests wait for an election, a timeout or a pod, so
 /// this exceeds the two CPUs that the suite requires.
@@ -54,6 +54,7 @@ pub(super) enum Tier {
     Quick,
     Default,
     Full,
+    Nightly,
     /// Benchmarks and hour-long searches, which are started with `cargo test -- --ignored`.
     Manual,
 }
@@ -69,6 +70,8 @@ enum Kind {
     Timing,
     /// Marked `#[ignore = "slow: ..."]`.
     Slow,
+    /// Marked `#[ignore = "nightly: ..."]`. The test repeats a scenario many times, or compiles druid again.
+    Nightly,
     /// Ignored for another reason.
     Manual,
 }
@@ -79,18 +82,40 @@ impl Tier {
             Self::Quick => "quick",
             Self::Default => "default",
             Self::Full => "full",
+            Self::Nightly => "nightly",
             Self::Manual => "manual",
         }
     }
 }
 
 impl Kind {
+    /// The kinds that have a suffix.
+    const NAMED: [Self; 5] = [
+        Self::Tools,
+        Self::Long,
+        Self::Timing,
+        Self::Slow,
+        Self::Nightly,
+    ];
+
+    fn suffix(self) -> &'static str {
+        match self {
+            Self::Regular | Self::Manual => "",
+            Self::Tools => " tools",
+            Self::Long => " long",
+            Self::Timing => " timing",
+            Self::Slow => " slow",
+            Self::Nightly => " nightly",
+        }
+    }
+
     /// Returns `None` for `#[ignore = "subprocess: ..."]`, which marks an entry point that another test executes.
     fn of(test: &str, ignore_reason: Option<&str>) -> Option<Self> {
         let marker = ignore_reason.map(|reason| reason.split(':').next().unwrap_or_default());
         match marker {
             Some("subprocess") => None,
             Some("slow") => Some(Self::Slow),
+            Some("nightly") => Some(Self::Nightly),
             None | Some("tools" | "long") if has_module(test, "timing") => Some(Self::Timing),
             Some("tools") => Some(Self::Tools),
             Some("long") => Some(Self::Long),
@@ -134,7 +159,8 @@ impl Group {
         for test in tests {
             let reason = reasons.get(test).map(|rest| rest.trim_start_matches(", "));
             if let Some(kind) = Kind::of(test, reason) {
-                let tests = groups.entry((scope(binary, test), kind)).or_default();
+                let scope = scope(&binary.directory, &binary.target, test);
+                let tests = groups.entry((scope, kind)).or_default();
                 tests.push(test.to_owned());
             }
         }
@@ -149,14 +175,7 @@ impl Group {
 
     /// Returns a name such as `api lib` or `druid rehearse slow`.
     pub(super) fn name(&self) -> String {
-        let suffix = match self.kind {
-            Kind::Regular | Kind::Manual => "",
-            Kind::Tools => " tools",
-            Kind::Long => " long",
-            Kind::Timing => " timing",
-            Kind::Slow => " slow",
-        };
-        format!("{}{suffix}", self.scope)
+        format!("{}{}", self.scope, self.kind.suffix())
     }
 
     /// Returns whether one of the binaries runs the group's tests without `--ignored`.
@@ -182,6 +201,7 @@ impl Group {
             .any(|prefix| self.scope.starts_with(prefix));
         match self.kind {
             Kind::Manual => Tier::Manual,
+            Kind::Nightly => Tier::Nightly,
             Kind::Slow => Tier::Full,
             Kind::Regular | Kind::Tools | Kind::Long | Kind::Timing if requires_root => {
                 Tier::Default
@@ -213,7 +233,7 @@ impl Group {
     /// Returns how long the group may run before it is killed.
     pub(super) fn deadline(&self) -> Duration {
         match (self.kind, self.scope.as_str()) {
-            (Kind::Slow, _) => {
+            (Kind::Slow | Kind::Nightly, _) => {
                 let tests = u32::try_from(self.len()).unwrap_or(u32::MAX);
                 DEADLINE + TIME_PER_SLOW_TEST * tests
             }
@@ -254,17 +274,39 @@ fn has_module(test: &str, name: &str) -> bool {
     test.split("::").any(|module| module == name)
 }
 
-fn scope(binary: &TestBinary, test: &str) -> String {
+fn scope(package: &Path, target: &str, test: &str) -> String {
+    let package = package.file_name().unwrap_or_default().display();
     let modules: Vec<_> = test.split("::").collect();
-    let part = match (binary.target.as_str(), modules.as_slice()) {
+
+    let part = match (target, modules.as_slice()) {
         // These tests restart or break the operator, so they get a node of their own.
-        ("integration", ["operator_node", "alone", ..]) => "operator_node alone",
-        ("integration", [module, _, ..]) => module,
-        ("lib", _) if has_module(test, "simulation") => "simulation",
+        (INTEGRATION, ["operator_node", "alone", ..]) => "operator_node alone",
+        (INTEGRATION, [module, _, ..]) => module,
+        (LIB, _) if package.to_string() == "operator" && has_module(test, "simulation") => {
+            "simulation"
+        }
         (target, _) => target,
     };
-    let package = binary.directory.file_name().unwrap_or_default();
-    format!("{} {part}", package.display())
+    format!("{package} {part}")
+}
+
+/// Returns the names that the groups of a target can have, or start with. `modules` are the top-level modules of the integration
+/// tests.
+pub(super) fn possible_names(package: &Path, target: &str, modules: &[String]) -> Vec<String> {
+    // One test for each rule of `scope`.
+    let mut tests = vec!["test".to_owned()];
+    tests.push(match target {
+        INTEGRATION => "operator_node::alone::test".to_owned(),
+        _ => "simulation::test".to_owned(),
+    });
+    tests.extend(modules.iter().map(|module| format!("{module}::test")));
+
+    let mut names = Vec::new();
+    for test in tests {
+        let scope = scope(package, target, &test);
+        names.extend(Kind::NAMED.map(|kind| format!("{scope}{}", kind.suffix())));
+    }
+    names
 }
 
 /// Returns whether the directory has enough free space and allows tests to execute the files that they create.
@@ -293,8 +335,9 @@ mod tests {
             path: "/t/integration-1".into(),
         };
         let tests = "operator_node::a operator_node::alone::b kill::c kill::disk::d kill::timing::e \
-                     kill::hours kill::child kill::bench kill::s3 kill::waits";
+                     kill::hours kill::child kill::bench kill::s3 kill::waits kill::sweep";
         let reasons = "test kill::hours ... ignored, slow: hours\n\
+                       test kill::sweep ... ignored, nightly: every step\n\
                        test kill::waits ... ignored, long: elections\n\
                        test kill::child ... ignored, subprocess: of c\n\
                        test kill::s3 ... ignored, tools: a server\n\
@@ -310,6 +353,7 @@ mod tests {
             ("druid kill long".to_owned(), Tier::Quick, 1, 1),
             ("druid kill timing".to_owned(), Tier::Quick, 1, SLOTS),
             ("druid kill slow".to_owned(), Tier::Full, 1, 1),
+            ("druid kill nightly".to_owned(), Tier::Nightly, 1, 1),
             ("druid kill".to_owned(), Tier::Manual, 1, 1),
             ("druid operator_node".to_owned(), Tier::Default, 1, 3),
             ("druid operator_node alone".to_owned(), Tier::Default, 1, 1),

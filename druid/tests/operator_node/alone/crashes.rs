@@ -98,19 +98,19 @@ fn crash_after_each_write(namespace: &'static str, writes: RangeInclusive<u32>) 
 }
 
 #[test]
-#[ignore = "slow: 16 rolling updates"]
+#[ignore = "nightly: 16 rolling updates"]
 fn an_operator_crash_after_an_early_write_restarts_each_member_once() {
     crash_after_each_write("early-crash", 1..=8);
 }
 
 #[test]
-#[ignore = "slow: 16 rolling updates"]
+#[ignore = "nightly: 16 rolling updates"]
 fn an_operator_crash_after_a_middle_write_restarts_each_member_once() {
     crash_after_each_write("middle-crash", 9..=16);
 }
 
 #[test]
-#[ignore = "slow: 16 rolling updates"]
+#[ignore = "nightly: 16 rolling updates"]
 fn an_operator_crash_after_a_late_write_restarts_each_member_once() {
     crash_after_each_write("late-crash", 17..=24);
 }
