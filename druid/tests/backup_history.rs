@@ -54,13 +54,13 @@ fn random_histories() {
 }
 
 #[test]
-#[ignore = "slow: twenty more seeds"]
+#[ignore = "slow: runs 20 random histories against real etcd beyond the three that CI runs"]
 fn more_random_histories() {
     (101..=120).for_each(check_seed);
 }
 
 #[test]
-#[ignore = "slow: writes 200,000 keys"]
+#[ignore = "slow: etcd sends the deletion of 200,000 keys to the watch as a single revision"]
 fn backups_continue_after_a_mass_deletion() {
     let mut world = World::new(SCRIPT_SETTINGS);
     world.write_many(200);

@@ -350,7 +350,7 @@ fn rotation_takes_a_full_snapshot_and_snapshots_without_a_key_are_not_collected(
 }
 
 #[test]
-#[ignore = "slow: runs a rehearsal"]
+#[ignore = "slow: the rehearsal decrypts a backup, and etcd starts and upgrades on the result"]
 fn rehearsal_starts_from_an_encrypted_store() {
     let Some(it) = Fixture::new() else { return };
     let (_, revision) = it.back_up("full", KEY);

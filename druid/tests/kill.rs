@@ -205,7 +205,7 @@ fn states_of_killed_restore(wal: &str, prepare: impl Fn(&Path)) -> BTreeSet<&'st
 
 /// Another file in the data directory selects the same layout as a parent without write access.
 #[test]
-#[ignore = "slow: a variant of the killed restore"]
+#[ignore = "slow: SIGKILL interrupts each system call of a restore that cannot swap the data directory"]
 fn restore_within_the_data_directory_leaves_the_old_or_the_new_member() {
     let add_file = |data: &Path| fs::write(data.join("notes"), "").unwrap();
     assert_eq!(
@@ -215,7 +215,7 @@ fn restore_within_the_data_directory_leaves_the_old_or_the_new_member() {
 }
 
 #[test]
-#[ignore = "slow: a variant of the killed restore"]
+#[ignore = "slow: SIGKILL interrupts each system call of a restore with a separate WAL directory"]
 fn restore_never_pairs_a_database_with_the_wrong_wal() {
     assert_eq!(
         states_of_killed_restore("log", |_| ()),
@@ -348,7 +348,7 @@ fn a_full_snapshot_leaves_the_store_intact() {
 
 /// The cluster is ahead of the store, but has another history.
 #[test]
-#[ignore = "slow: restores two timelines after every step"]
+#[ignore = "slow: SIGKILL interrupts each system call of a snapshot that starts a timeline"]
 fn starting_a_timeline_leaves_both_histories_restorable() {
     let (live, workdir) = (Live::start(Release::V3_5_27), Workdir::genuine());
     let (store, data) = (live.store(), workdir.text("volume/data"));

@@ -80,7 +80,7 @@ fn etcd() -> Vec<Value> {
 }
 
 #[test]
-#[ignore = "slow: every test of the operator runs this image in CI"]
+#[ignore = "slow: the node's CoreDNS, kube-proxy and volumes serve etcd pods without the operator"]
 fn etcd_of_our_image_runs_on_volumes_and_is_reached_by_name_and_by_service() {
     let Some(cluster) = Cluster::node() else {
         return;
@@ -233,7 +233,7 @@ fn holds_a_node_until_it_is_killed() {
 }
 
 #[test]
-#[ignore = "slow: starts two nodes to test the fixture"]
+#[ignore = "slow: a node whose test is killed leaves real processes and control groups to clean up"]
 fn a_killed_or_dropped_node_leaves_nothing_behind() {
     let mut held = Command::new(std::env::current_exe().unwrap())
         .args(["--ignored", "::holds_a_node_until_it_is_killed"])

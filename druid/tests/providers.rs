@@ -401,7 +401,7 @@ impl Drop for KillOnDrop {
 }
 
 #[test]
-#[ignore = "slow: a variant of S3; the conformance suite covers this provider in CI"]
+#[ignore = "slow: an Azure Blob server assembles snapshots from blocks, and rejects a wrong key"]
 fn azure_backup_round_trips() {
     if let Some(server) = AzureServer::start() {
         goes_there_and_back(&Azure(server), V3_4_34);
@@ -409,13 +409,13 @@ fn azure_backup_round_trips() {
 }
 
 #[test]
-#[ignore = "slow: a variant of S3; the conformance suite covers this provider in CI"]
+#[ignore = "slow: a GCS server stores, lists and deletes the snapshots of a real etcd"]
 fn google_backup_round_trips() {
     goes_there_and_back(&Google(GoogleServer::start()), V3_5_27);
 }
 
 #[test]
-#[ignore = "slow: starts Keystone and Swift a second time, after the conformance suite"]
+#[ignore = "slow: Keystone checks both kinds of credentials, and Swift stores and deletes segments"]
 fn swift_backup_round_trips_with_user_and_application_credentials() {
     if let Some(server) = OpenStack::start() {
         takes_an_application(&server);
@@ -439,7 +439,7 @@ fn takes_an_application(server: &OpenStack) {
 }
 
 #[test]
-#[ignore = "slow: installs and starts Ceph"]
+#[ignore = "slow: Ceph's S3 gateway checks the signatures, and assembles the multipart uploads"]
 fn ceph_s3_backup_round_trips() {
     if let Some(ceph) = Ceph::start() {
         goes_there_and_back(&CephS3(&ceph), V3_5_27);
@@ -447,7 +447,7 @@ fn ceph_s3_backup_round_trips() {
 }
 
 #[test]
-#[ignore = "slow: installs and starts Ceph"]
+#[ignore = "slow: Ceph's Swift gateway assembles segmented snapshots, and deletes their segments"]
 fn ceph_swift_backup_round_trips() {
     if let Some(ceph) = Ceph::start() {
         goes_there_and_back(&CephSwift(&ceph), V3_5_27);
@@ -455,7 +455,7 @@ fn ceph_swift_backup_round_trips() {
 }
 
 #[test]
-#[ignore = "slow: sends 1 GiB to Ceph and back, twice"]
+#[ignore = "slow: Ceph assembles a snapshot of over 1 GiB from its parts, through S3 and Swift"]
 fn ceph_stores_a_large_backup_through_both_apis() {
     let Some(ceph) = Ceph::start() else { return };
     let etcd = Cluster::start(&[V3_5_27]);
@@ -505,14 +505,14 @@ fn ecs_backup_round_trips() {
 }
 
 #[test]
-#[ignore = "slow: a variant of S3; the conformance suite covers this provider in CI"]
+#[ignore = "slow: an OSS server checks the signatures of a whole backup cycle, with multipart uploads"]
 fn alibaba_backup_round_trips() {
     let server = AlibabaServer::start(AlibabaServer::REGION);
     goes_there_and_back(&Alibaba(server), V3_5_27);
 }
 
 #[test]
-#[ignore = "slow: a variant of S3; the conformance suite covers this provider in CI"]
+#[ignore = "slow: Alibaba's SDK reads the objects that druid wrote, and writes objects that druid restores"]
 fn alibabas_own_client_reads_and_writes_the_same_objects() {
     let server = Alibaba(AlibabaServer::start(""));
     let store = server.at(&server.address());

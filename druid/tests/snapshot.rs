@@ -165,7 +165,7 @@ fn etcdbrctl_flags_are_accepted_and_ignored_flags_are_reported() {
 
 /// Without fragmentation, etcd would send the backlog in one response.
 #[test]
-#[ignore = "slow: writes a large backlog"]
+#[ignore = "slow: etcd fragments a watch backlog of 100 MB, which bounds the memory of the process"]
 fn backlog_of_large_values_uses_bounded_memory() {
     /// The limit in kB for a 100 MB backlog, excluding mapped pages of the binary.
     const MOST: u64 = 32 << 10;

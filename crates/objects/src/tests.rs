@@ -281,7 +281,7 @@ fn a_newer_druid_is_advised_only_for_the_kinds_of_kubernetes() {
 
 /// Each fixture sets every field of its kind.
 #[test]
-#[ignore = "slow: downloads Go modules"]
+#[ignore = "slow: only the fixtures in the Go modules of Kubernetes set every field of every kind"]
 fn fixtures_of_kubernetes_decode_to_their_json() {
     for minor in [24, 29, 34, 37] {
         let module = format!("k8s.io/api@v0.{minor}.0");

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 #[test]
-#[ignore = "slow: starts etcd on many restored directories, and builds etcdctl"]
+#[ignore = "slow: etcd starts on each directory that the benchmark restores, also with etcd's own tools"]
 fn every_store_of_the_benchmark_restores_the_original_revision() {
     let scenarios = Path::new(env!("CARGO_BIN_EXE_scenarios"));
     let output = Command::new(scenarios)
@@ -27,7 +27,7 @@ fn every_store_of_the_benchmark_restores_the_original_revision() {
 }
 
 #[test]
-#[ignore = "slow: builds etcdctl"]
+#[ignore = "slow: the benchmark measures writes to a real etcd while its sidecar runs a restore test"]
 fn write_gaps_are_measured_until_a_successful_restore_test() {
     let scenarios = Path::new(env!("CARGO_BIN_EXE_scenarios"));
     let output = Command::new(scenarios)

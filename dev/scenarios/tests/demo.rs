@@ -125,7 +125,7 @@ fn interrupted(cluster: &Named, report: &Path) {
 }
 
 #[test]
-#[ignore = "slow: `operator_node::gardener` upgrades and rolls back in CI"]
+#[ignore = "slow: the documented demo upgrades and rolls back pods on a kubelet, under load from a pod"]
 fn the_demo_loses_nothing_restarts_each_member_once_and_leaves_nothing_behind() {
     let cluster = Named::new("demo");
     if !cluster.up() {
@@ -167,7 +167,7 @@ fn the_demo_loses_nothing_restarts_each_member_once_and_leaves_nothing_behind() 
 }
 
 #[test]
-#[ignore = "slow: two more upgrades"]
+#[ignore = "slow: the demo removes or restores a real Helm release, and the documented cluster commands run"]
 fn the_demo_can_be_interrupted_or_use_an_external_cluster_and_the_documented_cluster_works() {
     let cluster = Named::new("readme");
     if !cluster.up() {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 #[test]
-#[ignore = "slow: a larger variant of the rollout on a node"]
+#[ignore = "slow: the fleet benchmark drives the operator binary through a real API server"]
 fn a_bad_image_stops_a_fleet_and_a_good_one_reaches_all_in_waves() {
     let scenarios = Path::new(env!("CARGO_BIN_EXE_scenarios"));
     let output = Command::new(scenarios)

@@ -26,7 +26,7 @@ fn run_scenario(name: &str) {
 }
 
 #[test]
-#[ignore = "slow: starts its own three nodes"]
+#[ignore = "slow: the eviction API enforces the PodDisruptionBudget while kubelets restart members"]
 fn draining_each_node_during_an_upgrade_loses_no_write() {
     run_scenario("drain");
 }
@@ -37,19 +37,19 @@ fn powering_off_the_leader_during_an_upgrade_loses_no_write() {
 }
 
 #[test]
-#[ignore = "slow: starts its own three nodes"]
+#[ignore = "slow: etcd replaces a leader whose packets are dropped, and Kubernetes evicts its pod"]
 fn partitioning_the_leader_loses_no_write() {
     run_scenario("partition");
 }
 
 #[test]
-#[ignore = "slow: starts its own three nodes"]
+#[ignore = "slow: the scheduler and a new kubelet replace a member whose node and local volume are gone"]
 fn replacing_the_member_of_a_lost_node_loses_no_write() {
     run_scenario("lose-node");
 }
 
 #[test]
-#[ignore = "slow: starts its own three nodes"]
+#[ignore = "slow: two kubelets return with the old cluster's data after a quorum-loss recovery"]
 fn recovering_from_two_lost_nodes_that_return_loses_no_write() {
     run_scenario("lose-quorum");
 }

@@ -80,7 +80,7 @@ fn a_cluster_with_a_node_comes_up_once_and_leaves_nothing_behind() {
 }
 
 #[test]
-#[ignore = "slow: starts several nodes to test the cleanup"]
+#[ignore = "slow: a partly started node holds real namespaces, control groups and network devices"]
 fn an_up_that_is_killed_leaves_nothing_once_the_cluster_is_taken_down() {
     let cluster = Named::new("killed");
     if !cluster.up() {
@@ -144,7 +144,7 @@ fn connect(address: Ipv4Addr) -> Result<TcpStream, ErrorKind> {
 }
 
 #[test]
-#[ignore = "slow: `zones` powers off a node in CI"]
+#[ignore = "slow: the kernel drops the packets of a failed node, and releases its loop devices"]
 fn failed_nodes_are_silent_and_leave_nothing_behind() {
     let cluster = Named::new("three");
     let run = |verb, argument| cluster.command(verb).arg(argument).output().unwrap();
@@ -265,7 +265,7 @@ fn require_other_file_systems_refused(worker: &Worker) {
 }
 
 #[test]
-#[ignore = "slow: waits for the eviction from a failed node"]
+#[ignore = "slow: the scheduler and kubelets keep a local volume on its node through drains and power loss"]
 fn a_volume_stays_on_its_node_through_every_fault() {
     let cluster = match Node::start_with_workers(3, Storage::InMemory { bytes: 16 << 20 }) {
         Err(NodeError::NoContainerSupport(why)) => return test_support::skip(why),

@@ -112,7 +112,7 @@ fn environment(directory: &Path, tools: &Path) -> String {
 }
 
 #[test]
-#[ignore = "slow: builds, pushes and signs the images"]
+#[ignore = "slow: podman and cosign run the documented commands against a real registry"]
 fn image_examples_build_push_and_sign() {
     let Some(tools) = tools() else { return };
     let directory = tempfile::tempdir().unwrap();

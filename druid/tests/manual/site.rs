@@ -107,7 +107,7 @@ fn assert_wide_table_is_found(chromium: &Path, site: &Path) {
 }
 
 #[test]
-#[ignore = "slow: installs Chromium and mdBook"]
+#[ignore = "slow: only a browser lays out the pages that mdBook builds"]
 fn no_text_is_clipped_at_1280_pixels() {
     let Some(chromium) = chromium() else {
         return;

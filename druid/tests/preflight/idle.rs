@@ -101,7 +101,7 @@ mod slow {
     use super::*;
 
     #[test]
-    #[ignore = "slow: cargo xtask test --full"]
+    #[ignore = "slow: etcd 3.5 marks live members as removed when it replays a scale-out of 3.4"]
     fn removal_marks_after_a_scale_out_on_3_4_are_repaired() {
         let mut cluster = Cluster::start(&[V3_4_34]);
         put(&cluster.nodes[0].client_url, "old", "value");
@@ -113,7 +113,7 @@ mod slow {
     }
 
     #[test]
-    #[ignore = "slow: cargo xtask test --full"]
+    #[ignore = "slow: etcd 3.6 starts on the repaired database of a marked member that has no peers"]
     fn the_removal_mark_of_the_only_member_is_repaired() {
         let mut cluster = marked();
         let found = to_3_6(&cluster, &[]).json;

@@ -360,7 +360,7 @@ fn members_older_than_the_store_wait_until_the_user_keeps_the_volumes() {
 }
 
 #[test]
-#[ignore = "slow: starts three members four times"]
+#[ignore = "slow: three etcd members form a quorum on old volumes while their store is unreachable"]
 fn unreachable_store_blocks_members_only_if_the_leases_are_ahead() {
     let (mut pods, leases) = older_than_the_store(3);
     while_the_store_fails(&mut pods, |members| {
@@ -379,7 +379,7 @@ fn unreachable_store_blocks_members_only_if_the_leases_are_ahead() {
 }
 
 #[test]
-#[ignore = "slow: waits for three elections"]
+#[ignore = "slow: raft catches up a follower whose volume is behind the backup from a single peer"]
 fn lagging_follower_forms_a_quorum_with_one_current_peer() {
     let (mut pods, _leases) = stored(3, None);
     start(&mut pods.members);
@@ -433,7 +433,7 @@ fn member_that_was_set_back_rejoins() {
 }
 
 #[test]
-#[ignore = "slow: rejoins twice with each etcd version"]
+#[ignore = "slow: etcd 3.4, 3.6 and 3.7 each exit on a volume that was set back, and admit the member again"]
 fn member_that_was_set_back_to_its_former_id_rejoins() {
     for release in [V3_4_34, Release::V3_6_15, Release::V3_7_2] {
         let mut pods = follower_set_back(release);
@@ -447,7 +447,7 @@ fn member_that_was_set_back_to_its_former_id_rejoins() {
 }
 
 #[test]
-#[ignore = "slow: waits for the loss of quorum"]
+#[ignore = "slow: raft catches up a member that was set back once the leader has lost its quorum"]
 fn member_that_was_set_back_stays_if_quorum_needs_it() {
     let mut pods = follower_set_back(V3_5_27);
     kill_all(&mut pods.members[1]);
@@ -460,7 +460,7 @@ fn member_that_was_set_back_stays_if_quorum_needs_it() {
 }
 
 #[test]
-#[ignore = "slow: waits until etcd admits a learner"]
+#[ignore = "slow: etcd admits a member with a corrupt WAL as a learner, so no backup is restored"]
 fn member_with_a_store_and_a_corrupt_wal_rejoins() {
     let (mut pods, leases) = stored(3, None);
     start(&mut pods.members);

@@ -107,7 +107,7 @@ fn single_source_rejoins_through_the_target_until_the_move_has_finished() {
 }
 
 #[test]
-#[ignore = "slow: joins and removes two members"]
+#[ignore = "slow: the sidecar clears the mark of a move when etcd's member list loses the target's members"]
 fn source_restores_again_after_the_target_has_left() {
     let (mut pods, leases) = joined();
     let (source, targets) = pods.members.split_at_mut(1);
@@ -146,7 +146,7 @@ fn member_keeps_its_data_if_its_service_leads_to_another_cluster() {
 }
 
 #[test]
-#[ignore = "slow: scales in, restores and scales out"]
+#[ignore = "slow: a restored etcd cluster admits a member whose volume records its removal from the old one"]
 fn retained_volume_of_a_removed_member_joins_the_restored_cluster() {
     let (mut pods, _leases) = stored(2, None);
     start(&mut pods.members);
@@ -163,7 +163,7 @@ fn retained_volume_of_a_removed_member_joins_the_restored_cluster() {
 }
 
 #[test]
-#[ignore = "slow: recovers five members"]
+#[ignore = "slow: the old and the recovered etcd cluster both have a quorum, and both would admit the member"]
 fn fenced_member_joins_the_recovered_cluster_although_the_old_one_has_quorum() {
     let (mut pods, leases) = stored(5, None);
     start(&mut pods.members);
@@ -210,7 +210,7 @@ fn member_is_fenced_although_the_stop_request_fails() {
 }
 
 #[test]
-#[ignore = "slow: waits until etcd admits a learner"]
+#[ignore = "slow: etcd refuses a membership change while another member is down"]
 fn blocked_join_names_the_member_that_is_down() {
     let (mut pods, _leases) = leased(5);
     start(&mut pods.members);

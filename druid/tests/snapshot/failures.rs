@@ -61,7 +61,7 @@ fn shutdown_after_losing_access_is_a_failure() {
 }
 
 #[test]
-#[ignore = "slow: the upload is retried for a minute"]
+#[ignore = "slow: the process retries its last upload for a minute before it exits with code 1"]
 fn shutdown_with_changes_that_cannot_be_stored_is_a_failure() {
     let live = empty(1);
     let running = live.running(&["--delta-snapshot-period=1h"]);

@@ -60,7 +60,7 @@ fn full_snapshot_that_ends_between_two_gzip_members_is_corrupt() {
 }
 
 #[test]
-#[ignore = "slow: builds a released version"]
+#[ignore = "slow: the binary of an earlier version reads a full snapshot of several gzip members"]
 fn released_version_restores_a_full_snapshot() {
     let Some(released) = released::druid_binary("3b4c33c") else {
         return;

@@ -236,7 +236,7 @@ fn copies_keep_the_timeline_and_never_displace_a_clusters_own_backups() {
 }
 
 #[test]
-#[ignore = "slow: searches half a million paths"]
+#[ignore = "slow: searches paths of six events, where CI stops at four"]
 fn invariants_hold_on_longer_paths() {
     println!("{} states", search(&ModelState::copied(), 6, None).unwrap());
 }

@@ -74,7 +74,7 @@ async fn file_has_the_hash_of_etcd_during_writes_and_compactions() {
 }
 
 #[tokio::test]
-#[ignore = "slow: builds etcd 3.6 and 3.7"]
+#[ignore = "slow: etcd 3.6 and 3.7 compute the same hash as druid does from their database files"]
 async fn file_has_the_hash_of_later_versions() {
     file_has_the_hash_of_etcd(Release::V3_6_15).await;
     file_has_the_hash_of_etcd(Release::V3_7_2).await;

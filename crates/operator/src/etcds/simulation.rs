@@ -1061,7 +1061,7 @@ fn whatever_happens_the_operator_keeps_its_promises() {
 }
 
 #[test]
-#[ignore = "slow: more seeds"]
+#[ignore = "slow: simulates 18 random sequences of actions and faults beyond the 12 that CI runs"]
 fn the_operator_keeps_its_promises_with_more_seeds() {
     search(12..30, events);
 }

@@ -122,7 +122,7 @@ async fn observes_etcd_3_4() {
 }
 
 #[tokio::test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: etcd 3.5, 3.6 and 3.7 report the hashes, alarms and keys that the sidecar reads"]
 async fn observes_later_versions_and_compares_no_mixed_cluster() {
     for release in [Release::V3_5_27, Release::V3_6_15, Release::V3_7_2] {
         only_an_altered_member_differs(release).await;

@@ -377,7 +377,7 @@ fn the_template_changes_at_any_time() {
 }
 
 #[test]
-#[ignore = "slow: combines two searches that CI runs"]
+#[ignore = "slow: searches template changes together with failing members, which CI searches separately"]
 fn the_template_changes_while_members_fail() {
     for members in [1, 3] {
         let faults = budget(|b| (b.template, b.fail, b.expire) = (1, 2, 1));
@@ -458,7 +458,7 @@ fn all_faults_combined() {
 }
 
 #[test]
-#[ignore = "slow: combines two searches that CI runs"]
+#[ignore = "slow: searches template and target changes with stale reads or failures in one state space"]
 fn all_faults_combined_with_template_changes() {
     let budgets = [
         budget(|b| (b.flip, b.template, b.stale) = (1, 1, 1)),

@@ -28,7 +28,7 @@ spec: { replicas: 3, labels: { app: main }, upgrade: { version: '3.5' }, etcd: {
 ";
 
 #[test]
-#[ignore = "slow: publishes a release and starts a node"]
+#[ignore = "slow: Helm upgrades an earlier chart with each way of reusing values, while members run"]
 fn installation_with_its_own_images_restarts_no_member() {
     let Some(user) = with_loaded_images() else {
         return;
@@ -51,7 +51,7 @@ fn installation_with_its_own_images_restarts_no_member() {
 }
 
 #[test]
-#[ignore = "slow: publishes a release and starts a node"]
+#[ignore = "slow: Helm upgrades an earlier chart while a kubelet runs members under etcd-druid's image names"]
 fn installation_with_etcd_druids_images_keeps_them_until_it_opts_in() {
     let Some(user) = with_loaded_images() else {
         return;
@@ -89,7 +89,7 @@ fn installation_with_etcd_druids_images_keeps_them_until_it_opts_in() {
 }
 
 #[test]
-#[ignore = "slow: publishes a release and starts a node"]
+#[ignore = "slow: Helm carries an earlier chart's networkPolicy values into the release, while members run"]
 fn network_policies_reach_all_namespaces_and_restart_no_member() {
     let Some(user) = with_loaded_images() else {
         return;

@@ -15,7 +15,7 @@ use crate::user::User;
 const GARBAGE_COLLECTION: Duration = Duration::from_secs(75);
 
 #[test]
-#[ignore = "slow: publishes a release and starts a node"]
+#[ignore = "slow: the released chart, plugin and images back up to S3 and restore with their defaults"]
 fn a_created_etcd_has_no_warning_and_can_undo_a_deletion() {
     let Some(user) = User::with(Node::start) else {
         return;

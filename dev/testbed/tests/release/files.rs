@@ -9,7 +9,7 @@ use testbed::image::ALL_RELEASES;
 use crate::registry::{Registry, VERSION};
 
 #[test]
-#[ignore = "slow: publishes a release"]
+#[ignore = "slow: only a published release has the archives, SBOMs and registry digests to compare"]
 fn release_is_complete_and_cannot_be_overwritten() {
     let registry = Registry::shared();
     let read = |name: &str| std::fs::read_to_string(registry.downloads().join(name)).unwrap();
@@ -47,7 +47,7 @@ fn release_is_complete_and_cannot_be_overwritten() {
 }
 
 #[test]
-#[ignore = "slow: publishes a release"]
+#[ignore = "slow: only the release archive shows that its binaries rehearse without an installed etcd"]
 fn extracted_druid_rehearses_where_there_is_no_etcd() {
     let registry = Registry::shared();
     let directory = tempfile::tempdir().unwrap();

@@ -40,7 +40,7 @@ const OLDEST_KUBERNETES: Packages = Packages {
 };
 
 #[test]
-#[ignore = "slow: publishes a release and starts a node"]
+#[ignore = "slow: a kubelet pulls the released images that the published chart names by default"]
 fn chart_needs_no_values_for_the_tutorial_and_its_next_steps() {
     let Some(user) = User::with(Node::start) else {
         return;
@@ -63,7 +63,7 @@ fn chart_needs_no_values_for_the_tutorial_and_its_next_steps() {
 }
 
 #[test]
-#[ignore = "slow: publishes a release and starts a node"]
+#[ignore = "slow: the oldest supported API server and kubelet run the released manifest"]
 fn manifest_works_on_the_oldest_kubernetes() {
     let Some(user) = User::with(|| Node::start_with_kubernetes(&OLDEST_KUBERNETES)) else {
         return;

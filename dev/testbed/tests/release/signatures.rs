@@ -19,7 +19,7 @@ fn run(directory: &Path, commands: &str, code: i32) -> String {
 }
 
 #[test]
-#[ignore = "slow: publishes a release"]
+#[ignore = "slow: cosign signs and verifies the digests of a release in a real registry"]
 fn only_the_published_images_and_chart_are_signed() {
     let registry = Registry::shared();
     let repository = registry.repository();

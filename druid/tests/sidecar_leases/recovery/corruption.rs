@@ -94,7 +94,7 @@ fn corrupt_and_restore(single: &mut Single, damage: Damage) -> Value {
 }
 
 #[test]
-#[ignore = "slow: three restores"]
+#[ignore = "slow: etcd keeps serving on lost rows, a bad branch key or a bad record until the restore"]
 fn restore_repairs_each_kind_of_corruption() {
     for (name, damage) in [
         ("repair-rows", Damage::LostRows),

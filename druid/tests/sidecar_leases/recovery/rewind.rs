@@ -360,14 +360,14 @@ fn seed_applies_its_wal_before_the_bump() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: etcd 3.4 and 3.6 replay their WAL in isolation before the revision is bumped"]
 fn seed_applies_its_wal_before_the_bump_on_other_versions() {
     fork_applies_the_wal_before_the_bump("fork-3-4", Release::V3_4_34);
     fork_applies_the_wal_before_the_bump("fork-3-6", Release::V3_6_15);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: etcd serves its earlier data again after an undo across a damaged delta"]
 fn damaged_delta_after_the_target_does_not_prevent_the_undo() {
     let mut it = Single::start("rewind-damaged", V3_5_27);
     let point = tested(it.member(), put(it.member(), "a", "1"));
@@ -392,7 +392,7 @@ fn damaged_delta_after_the_target_does_not_prevent_the_undo() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: SIGKILL interrupts the sidecar and etcd at each step of a restore"]
 fn restore_and_undo_survive_a_kill_at_each_step() {
     let mut it = Single::start("rewind-killed", V3_5_27);
     let steps = [

@@ -39,7 +39,7 @@ fn etcd_agrees_with_the_scan() {
 }
 
 #[test]
-#[ignore = "slow: corrupts every structure, for five minutes"]
+#[ignore = "slow: etcd judges every corrupted structure of many databases, where CI samples ten of four"]
 fn etcd_agrees_with_the_scan_for_many_seeds() {
     let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let deadline = Instant::now() + Duration::from_mins(setting("CORRUPTION_MINUTES", 5));

@@ -85,7 +85,7 @@ fn every_bit_is_found(name: &str, bits: impl Fn(usize) -> std::ops::Range<usize>
 }
 
 #[test]
-#[ignore = "slow: two restores per byte"]
+#[ignore = "slow: inverts every byte of the full snapshot, where CI inverts every 23rd"]
 fn every_changed_byte_of_a_full_snapshot_is_detected() {
     inverted_bytes_are_found(FULL, 1);
 }
@@ -98,13 +98,13 @@ fn changed_bytes_are_detected() {
 }
 
 #[test]
-#[ignore = "slow: two restores per flipped bit"]
+#[ignore = "slow: a single bit can leave the deflate stream valid, and CI inverts only whole bytes"]
 fn bit_flip_in_each_byte_of_a_full_snapshot_is_detected() {
     every_bit_is_found(FULL, |at| at % 8..at % 8 + 1);
 }
 
 #[test]
-#[ignore = "slow: two restores per flipped bit"]
+#[ignore = "slow: covers each bit of the gzip header, stream and trailer, where CI inverts whole bytes"]
 fn every_bit_flip_in_a_delta_is_detected() {
     every_bit_is_found(DELTA, |_| 0..8);
 }

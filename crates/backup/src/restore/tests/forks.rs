@@ -324,7 +324,7 @@ fn bumped_backup_can_be_restored_compacted_and_bumped_again() {
 }
 
 #[test]
-#[ignore = "slow: starts etcd 18 times"]
+#[ignore = "slow: etcd 3.4, 3.6 and 3.7 start on a database whose revision was bumped repeatedly"]
 fn repeated_bumps_work_on_the_other_minor_versions() {
     for release in [Release::V3_4_34, Release::V3_6_15, Release::V3_7_2] {
         fork_repeatedly(release);

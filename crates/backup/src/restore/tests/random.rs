@@ -231,7 +231,7 @@ fn restore_to_any_revision_matches_etcd() {
 }
 
 #[test]
-#[ignore = "slow: starts etcd 88 times"]
+#[ignore = "slow: each minor version of etcd writes a random history, and serves its restored revisions"]
 fn restore_to_any_revision_matches_every_minor_version() {
     let releases = [
         Release::V3_4_34,

@@ -433,7 +433,7 @@ fn replacement_is_safe_and_can_finish() {
 }
 
 #[test]
-#[ignore = "slow: searches three faults, also with five members"]
+#[ignore = "slow: searches three faults and five members, where CI stops at two faults and three members"]
 fn replacement_is_safe_with_more_faults() {
     for (others, may_delete_claims) in [(2, true), (4, true), (2, false)] {
         assert_eq!(search(start(others, may_delete_claims, 3), decide), Ok(()));

@@ -37,7 +37,7 @@ fn evictions_and_disruptions_exclude_each_other() {
 }
 
 #[test]
-#[ignore = "slow: more seeds"]
+#[ignore = "slow: races evictions with each disruption at many offsets, where CI runs three known races"]
 fn evictions_and_disruptions_exclude_each_other_with_more_seeds() {
     search(7..44, events);
 }

@@ -121,7 +121,7 @@ fn whatever_happens_to_images_the_cluster_serves_and_reaches_its_target() {
 }
 
 #[test]
-#[ignore = "slow: more seeds"]
+#[ignore = "slow: simulates ten random sequences of image faults beyond the six that CI runs"]
 fn the_cluster_reaches_its_target_with_more_seeds() {
     search(6..16, events);
 }

@@ -58,7 +58,7 @@ fn a_replacement_does_not_stop_the_members_that_are_joining() {
 }
 
 #[test]
-#[ignore = "slow: every pair of activities, at four random offsets"]
+#[ignore = "slow: overlaps every pair of activities at four random offsets, where CI samples 26 pairs"]
 fn all_pairs_of_activities_exclude_each_other_and_finish() {
     search(0..4 * PAIRS, events);
 }

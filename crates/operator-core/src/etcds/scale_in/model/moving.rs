@@ -569,7 +569,7 @@ fn a_move_keeps_one_cluster_with_all_writes_and_always_ends() {
 }
 
 #[test]
-#[ignore = "slow: a variant of the move"]
+#[ignore = "slow: searches the states of a move without backup stores, which CI's search never reaches"]
 fn a_move_ends_while_the_backup_stores_are_unreachable() {
     for sources in [1, 3] {
         let start = Move::<4> {
@@ -581,7 +581,7 @@ fn a_move_ends_while_the_backup_stores_are_unreachable() {
 }
 
 #[test]
-#[ignore = "slow: three members on each side"]
+#[ignore = "slow: searches a move with three members on each side, where CI has one on at least one side"]
 fn a_move_of_three_members_keeps_one_cluster_with_all_writes_and_always_ends() {
     println!("{} states", search::<6>(3, None).unwrap());
 }

@@ -154,7 +154,7 @@ fn a_clone_is_ready_only_at_its_size_and_never_uses_the_source_again() {
 }
 
 #[test]
-#[ignore = "slow: simulates 90 clones"]
+#[ignore = "slow: crashes and stalls the operator at each of 45 points of a clone"]
 fn a_clone_survives_a_crash_or_a_stall_of_the_operator_at_any_point() {
     for fault in (1..=45).flat_map(|it| [Action::Die(it), Action::Hang(it * 3, 3)]) {
         case(true, async |it| {

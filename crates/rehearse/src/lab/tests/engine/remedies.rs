@@ -416,7 +416,7 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "slow: cargo xtask test --full"]
+    #[ignore = "slow: etcd keeps a CORRUPT alarm after the member that it names is replaced"]
     async fn a_corrupt_alarm_refusal_ends_when_the_member_is_replaced_and_the_alarm_disarmed() {
         let mut upgrade = Upgrade::paused(Size::Three, V34, V35).await;
         let member = upgrade.diverge().await;
@@ -432,7 +432,7 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "slow: cargo xtask test --full"]
+    #[ignore = "slow: etcd reports a different hash, and admits a replacement, in a cluster of mixed versions"]
     async fn a_hash_mismatch_halt_ends_when_the_member_is_replaced() {
         let mut upgrade = almost_finished().await;
         let member = upgrade.diverge().await;
@@ -445,7 +445,7 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "slow: cargo xtask test --full"]
+    #[ignore = "slow: etcd admits a replacement under a CORRUPT alarm in a cluster of mixed versions"]
     async fn a_corrupt_halt_ends_when_the_member_is_replaced_and_the_alarm_disarmed() {
         let mut upgrade = almost_finished().await;
         let member = upgrade.diverge().await;
@@ -463,7 +463,7 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "slow: cargo xtask test --full"]
+    #[ignore = "slow: etcd 3.5 starts and cancels its downgrade job, although both requests time out"]
     async fn a_foreign_downgrade_job_refusal_ends_when_the_job_is_cancelled() {
         let mut rollback = Upgrade::paused(Size::Three, V35, V34).await;
         // 3.5 applies these requests, and then reports a timeout.
