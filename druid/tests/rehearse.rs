@@ -1,10 +1,13 @@
 //! Tests `druid rehearse` on real processes: normal runs, every fault, and invalid input. Rehearsals run one at a time
-//! so that they do not disturb each other.
+//! so that they do not disturb each other, except for slow tests that have little load and count no elections.
+
+mod versions;
 
 use druid_rehearse::logic::report::{Outcome, StepResult};
 use druid_upgrade::etcd::version::Version;
 use scenarios::rehearsal::{
-    ALL, NEW, OLD, RehearsalRun, no_orphans, nothing_was_lost, passed, rehearse, rehearse_in,
+    ALL, NEW, OLD, RehearsalRun, no_orphans, nothing_was_lost, passed, rehearse,
+    rehearse_concurrently, rehearse_in,
 };
 use test_support::docs::{arguments, example};
 
@@ -45,62 +48,8 @@ fn three_members_go_up_back_and_up_again() {
     }
 }
 
-/// Returns a directory with the etcd versions after 3.5.27, named as `--etcd-dir` requires.
-fn later_releases() -> tempfile::TempDir {
-    let directory = tempfile::tempdir().expect("a directory");
-    for release in ["3.5.34", "3.6.15", "3.7.2"] {
-        let etcd = testbed::etcd::path(release).expect("that release");
-        std::os::unix::fs::symlink(etcd, directory.path().join(format!("etcd-{release}")))
-            .expect("a link");
-    }
-    directory
-}
-
-/// Upgrades one minor version at a time, then rolls back, using etcd's downgrade job where available.
-fn there_and_back(way: &[Version], command: &str) {
-    let rehearsal = documented(&format!("{command} --keys=500 --stop-after=rollback"));
-    let report = rehearsal.report();
-    assert_eq!(rehearsal.code, 0, "{}", rehearsal.text);
-    nothing_was_lost(&report);
-    assert_eq!(report.hash_kv.equal, Some(true));
-    let back = way.iter().rev().skip(1);
-    let all: Vec<_> = way.iter().chain(back).copied().collect();
-    for member in &report.members {
-        assert_eq!(member.versions, all, "{}", member.name);
-    }
-    for roll in &report.rolls {
-        assert_eq!(roll.restarts, report.members.len() as u64, "{roll:?}");
-        assert!(roll.leader_changes <= 1, "{roll:?}");
-    }
-}
-
 #[test]
-#[ignore = "slow: a variant of the upgrade of three members"]
-fn three_members_go_to_3_6_and_back() {
-    let etcds = later_releases();
-    let directory = etcds.path().display();
-    there_and_back(
-        &[Version::new(3, 5, 34), Version::new(3, 6, 15)],
-        &format!("druid rehearse --from 3.5.34 --to 3.6.15 --etcd-dir {directory}"),
-    );
-}
-
-#[test]
-#[ignore = "slow: a variant of the rehearsal of a backup"]
-fn restored_member_upgrades_through_every_minor_version_and_rolls_back() {
-    let etcds = later_releases();
-    let instead = [
-        ("--from 3.5.34", "--members 1 --from 3.4.34"),
-        ("binaries", etcds.path().to_str().unwrap()),
-        ("s3://bucket/etcd-main", STORE),
-    ];
-    let command = example("getting-started/rehearsal.md", "--etcd-dir", &instead);
-    let later = [(5, 34), (6, 15), (7, 2)].map(|(minor, patch)| Version::new(3, minor, patch));
-    there_and_back(&[[OLD].as_slice(), &later].concat(), &command);
-}
-
-#[test]
-#[ignore = "slow: a variant of the upgrade of three members"]
+#[ignore = "slow: five etcd members keep every write while their cluster version goes up and back"]
 fn five_members_go_up_and_back() {
     let run = [
         "--keys",
@@ -110,11 +59,11 @@ fn five_members_go_up_and_back() {
         "--stop-after",
         "rollback",
     ];
-    passed(&rehearse(&run), &ALL[..2]);
+    passed(&rehearse_concurrently(&run), &ALL[..2]);
 }
 
 #[test]
-#[ignore = "slow: a variant of the rehearsal"]
+#[ignore = "slow: etcd elects a leader in a cluster of mixed versions, and keeps every write"]
 fn the_leader_is_killed() {
     let rehearsal =
         documented(&(example("reference/rehearsal.md", "kill-leader", &[]) + " --keys 500"));
@@ -167,7 +116,7 @@ fn the_engine_is_killed_at_every_boundary() {
 }
 
 #[test]
-#[ignore = "slow: a variant of the upgrade of three members"]
+#[ignore = "slow: the quorum depends on a throttled etcd process while another member restarts"]
 fn a_follower_is_slow() {
     let run = [
         "--keys",
@@ -177,7 +126,7 @@ fn a_follower_is_slow() {
         "--stop-after",
         "upgrade",
     ];
-    passed(&rehearse(&run), &ALL[..1]);
+    passed(&rehearse_concurrently(&run), &ALL[..1]);
 }
 
 const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store");
@@ -214,16 +163,6 @@ fn a_backup_goes_up_back_and_up_again_and_its_keys_survive() {
     for words in ["The restored data is unchanged", "MetricsRemoved"] {
         assert!(html.contains(words), "{words}: {html}");
     }
-}
-
-#[test]
-#[ignore = "slow: a variant of the rehearsal"]
-fn backup_is_rehearsed_with_the_requested_extra_keys() {
-    let run = ["--from-store", STORE, "--keys", "200", "--members", "1"];
-    let rehearsal = rehearse(&[&run[..], &["--stop-after", "upgrade"]].concat());
-    let report = passed(&rehearsal, &ALL[..1]);
-    assert_eq!(report.source.unwrap().survived.same, Some(true));
-    assert!(report.steps.iter().any(|step| step.name == "fill"));
 }
 
 #[test]
@@ -270,9 +209,14 @@ fn a_damaged_backup_is_refused_by_the_name_of_the_object() {
     }
 }
 
-/// Checks that the upgrade is refused.
-fn refused(fault: &str, code: &str, runs: Version) {
-    let rehearsal = rehearse(&["--keys", "500", "--fault", fault]);
+/// Injects the faults in order, and checks that the upgrade is refused with each of the expected codes.
+fn refused(faults: &[&str], expected_codes: &[&str], runs: Version) {
+    let mut flags = vec!["--keys", "500"];
+    for fault in faults {
+        flags.extend(["--fault", fault]);
+    }
+
+    let rehearsal = rehearse_concurrently(&flags);
     let report = rehearsal.report();
     assert_eq!(
         (report.outcome, rehearsal.code),
@@ -286,7 +230,9 @@ fn refused(fault: &str, code: &str, runs: Version) {
         .iter()
         .map(|refusal| refusal.code.as_str())
         .collect();
-    assert!(codes.contains(&code), "{codes:?}: {}", rehearsal.text);
+    for code in expected_codes {
+        assert!(codes.contains(code), "{codes:?}: {}", rehearsal.text);
+    }
     for refusal in &report.refusals {
         assert!(
             rehearsal.text.contains(&refusal.remedy),
@@ -332,39 +278,32 @@ fn a_refusal_under_load_is_reported_with_its_write_gap() {
 }
 
 #[test]
-#[ignore = "slow: the engine's tests cover this refusal"]
-fn a_member_that_is_down_refuses() {
-    refused("member-down", "MemberUnreachable", OLD);
+#[ignore = "slow: etcd reports the injected learner and alarm while a member is down"]
+fn a_learner_an_alarm_and_a_member_that_is_down_each_refuse() {
+    // etcd adds a learner only while all members are up.
+    refused(
+        &["learner", "alarm", "member-down"],
+        &["LearnerPresent", "AlarmActive", "MemberUnreachable"],
+        OLD,
+    );
 }
 
 #[test]
-#[ignore = "slow: a variant of the rehearsal"]
+#[ignore = "slow: etcd starts on the byte that the fault flips, and reports a different hash"]
 fn a_member_that_has_diverged_refuses() {
-    refused("diverged-member", "HashMismatch", OLD);
+    refused(&["diverged-member"], &["HashMismatch"], OLD);
 }
 
 #[test]
-#[ignore = "slow: the engine's tests cover this refusal"]
-fn an_alarm_refuses() {
-    refused("alarm", "AlarmActive", OLD);
-}
-
-#[test]
-#[ignore = "slow: the engine's tests cover this refusal"]
+#[ignore = "slow: all three members of etcd 3.4 require the authentication that the fault enables"]
 fn authentication_refuses() {
-    refused("auth", "AuthEnabled", OLD);
+    refused(&["auth"], &["AuthEnabled"], OLD);
 }
 
 #[test]
-#[ignore = "slow: the engine's tests cover this refusal"]
-fn a_learner_refuses() {
-    refused("learner", "LearnerPresent", OLD);
-}
-
-#[test]
-#[ignore = "slow: a variant of the rehearsal"]
+#[ignore = "slow: etcd 3.5 starts the downgrade job that the fault requests, although it times out"]
 fn a_downgrade_of_etcds_own_refuses() {
-    refused("downgrade-enabled", "DowngradeInProgress", NEW);
+    refused(&["downgrade-enabled"], &["DowngradeInProgress"], NEW);
 }
 
 /// A run that stops before the first member.
@@ -397,7 +336,7 @@ fn halted(fault: &str) {
 }
 
 #[test]
-#[ignore = "slow: a variant of the rehearsal"]
+#[ignore = "slow: the engine process retries a failing snapshot, and restarts no etcd process"]
 fn snapshots_that_fail_halt() {
     halted("snapshot-fails");
 }
@@ -429,10 +368,10 @@ fn version_that_does_not_start_is_reverted() {
 }
 
 #[test]
-#[ignore = "slow: a variant of the rehearsal"]
+#[ignore = "slow: etcd 3.4 starts on data that 3.5 wrote while the last member was held"]
 fn last_member_is_held_and_rollback_is_possible() {
     let run = ["--keys", "500", "--hold-last", "--stop-after", "rollback"];
-    let rehearsal = rehearse(&run);
+    let rehearsal = rehearse_concurrently(&run);
     let report = rehearsal.report();
     assert_eq!(
         (report.outcome, rehearsal.code),
@@ -455,7 +394,7 @@ fn last_member_is_held_and_rollback_is_possible() {
 }
 
 #[test]
-#[ignore = "slow: a variant of the rehearsal"]
+#[ignore = "slow: etcd serves the load with one upgraded member, where --pause-after stops"]
 fn upgrade_pauses_after_the_requested_member_count() {
     let run = [
         "--keys",
@@ -465,7 +404,7 @@ fn upgrade_pauses_after_the_requested_member_count() {
         "--stop-after",
         "upgrade",
     ];
-    let report = rehearse(&run).report();
+    let report = rehearse_concurrently(&run).report();
     assert_eq!(report.outcome, Outcome::Passed);
     assert_eq!(
         (report.rolls[0].restarts, report.rolls[0].partial),
@@ -557,91 +496,4 @@ fn a_killed_run_leaves_no_process_behind() {
     run.signal("KILL");
     assert_eq!(run.wait(), None);
     no_orphans(dir.path());
-}
-
-/// Rehearses a cluster that starts empty, and returns how often a raft snapshot was forced.
-fn passes_under_load(members: u8, rate: u32, path: &str) -> usize {
-    let etcds = later_releases();
-    let rehearsal = documented(&format!(
-        "druid rehearse {path} --members {members} --keys 0 --writes-per-second {rate} --etcd-dir {}",
-        etcds.path().display()
-    ));
-    assert_eq!(rehearsal.code, 0, "{}", rehearsal.text);
-    let report = rehearsal.report();
-    assert_eq!(report.broken_promises(), Vec::<String>::new());
-    assert_eq!(report.writes.acknowledged == 0, rate == 0);
-    for member in &report.members {
-        assert_eq!(member.versions.last(), Some(&report.to));
-    }
-    rehearsal.count("force a raft snapshot")
-}
-
-/// Without the probe write, the step to 3.6 is refused.
-#[test]
-#[ignore = "slow: a variant of the rehearsal"]
-fn three_members_that_no_client_writes_to_reach_3_6() {
-    passes_under_load(3, 0, "--to 3.6.15 --stop-after upgrade");
-}
-
-#[test]
-#[ignore = "slow: a variant of the rehearsal"]
-fn an_idle_member_saves_a_raft_snapshot_before_3_7() {
-    let path = "--from 3.5.34 --to 3.7.2 --stop-after upgrade";
-    assert_eq!(passes_under_load(1, 0, path), 1);
-}
-
-/// Every supported step: up, back and up again.
-mod slow {
-    use super::passes_under_load;
-
-    fn every_step(members: u8, rate: u32) {
-        passes_under_load(members, rate, "--from 3.4.34 --to 3.7.2");
-        // 3.6 saves a raft snapshot by itself if it replays the cluster version 3.4, which hides the v2 entries.
-        passes_under_load(members, rate, "--from 3.5.34 --to 3.7.2");
-    }
-
-    #[test]
-    #[ignore = "slow: cargo xtask test --full"]
-    fn one_member_with_no_load() {
-        every_step(1, 0);
-    }
-
-    #[test]
-    #[ignore = "slow: cargo xtask test --full"]
-    fn one_member_with_little_load() {
-        every_step(1, 5);
-    }
-
-    #[test]
-    #[ignore = "slow: cargo xtask test --full"]
-    fn one_member_with_much_load() {
-        every_step(1, 1000);
-    }
-
-    #[test]
-    #[ignore = "slow: cargo xtask test --full"]
-    fn three_members_with_no_load() {
-        every_step(3, 0);
-    }
-
-    #[test]
-    #[ignore = "slow: cargo xtask test --full"]
-    fn three_members_with_little_load() {
-        every_step(3, 5);
-    }
-
-    #[test]
-    #[ignore = "slow: cargo xtask test --full"]
-    fn three_members_with_much_load() {
-        every_step(3, 1000);
-    }
-
-    #[test]
-    #[ignore = "slow: cargo xtask test --full"]
-    fn the_steps_to_and_from_3_5_27_with_no_load() {
-        for members in [1, 3] {
-            passes_under_load(members, 0, "--from 3.4.34 --to 3.5.27");
-            passes_under_load(members, 0, "--from 3.5.27 --to 3.5.34");
-        }
-    }
 }

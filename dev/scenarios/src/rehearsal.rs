@@ -52,7 +52,8 @@ pub const ALL: &[Pass] = &[Pass::Upgrade, Pass::Rollback, Pass::UpgradeAgain];
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
-fn turn() -> MutexGuard<'static, ()> {
+/// Waits until no other test has its turn. Load from another rehearsal can cause an election or a write gap.
+pub fn turn() -> MutexGuard<'static, ()> {
     ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -74,7 +75,13 @@ pub struct RehearsalRun {
 
 /// Runs a rehearsal with these arguments and checks that it cleans up.
 pub fn rehearse(words: &[&str]) -> RehearsalRun {
-    rehearse_in(
+    let _turn = turn();
+    rehearse_concurrently(words)
+}
+
+/// Like [`rehearse`], without waiting for a [`turn`]. A rehearsal with little load spends most of its time waiting.
+pub fn rehearse_concurrently(words: &[&str]) -> RehearsalRun {
+    run_to_end(
         None,
         words,
         &format!("3.4.34={}", old()),
@@ -84,6 +91,10 @@ pub fn rehearse(words: &[&str]) -> RehearsalRun {
 
 pub fn rehearse_in(dir: Option<&Path>, words: &[&str], old: &str, new: &str) -> RehearsalRun {
     let _turn = turn();
+    run_to_end(dir, words, old, new)
+}
+
+fn run_to_end(dir: Option<&Path>, words: &[&str], old: &str, new: &str) -> RehearsalRun {
     let reports = tempfile::tempdir().unwrap();
     let labs = tempfile::tempdir().unwrap();
     let mut command = Command::new(test_support::druid_binary());
