@@ -300,14 +300,8 @@ fn goes_there_and_back(server: &dyn Server, release: Release) {
     let store = server.at(&format!("127.0.0.1:{}", relay.address().port()));
     assert_eq!(store.listed(), Vec::<String>::new());
 
-    let report = json(&succeed(
-        &mut store.druid(&["check-store", "--output=json"]),
-    ));
-    let checks = report["checks"].as_array().unwrap();
-    assert!(
-        checks.len() == 8 && checks.iter().all(|it| it["status"] == "Passed"),
-        "{report:#}"
-    );
+    assert_store_check_passes(&store);
+
     // A full snapshot of three parts of 5 MiB, a delta of two, and one of less than one.
     write(&url, "a", 22);
     let full = store.once("full", &url);
@@ -324,12 +318,7 @@ fn goes_there_and_back(server: &dyn Server, release: Release) {
     assert_eq!(verified["restore"]["revision"], last, "{verified}");
 
     is_patient(&store, &relay);
-    if let Some((variables, output)) = &store.denied {
-        let mut inspect = store.druid(&["inspect"]);
-        inspect.envs(variables.iter().map(|(name, it)| (name, it)));
-        refused(&mut inspect, "access denied");
-        refused(&mut inspect, output);
-    }
+    assert_wrong_secret_is_denied(&store);
     let restored = restored_by(store.druid(&["restore"]), release);
     assert_same(&etcd, &restored, last);
     drop(restored);
@@ -348,6 +337,26 @@ fn goes_there_and_back(server: &dyn Server, release: Release) {
     left.retain(|it| it != "etcd-main/timelines/1.from-1.json");
     assert_eq!(left, Vec::<String>::new());
     assert_eq!(store.verified()["restore"]["revision"], last);
+}
+
+fn assert_store_check_passes(store: &StoreAccess) {
+    let report = json(&succeed(
+        &mut store.druid(&["check-store", "--output=json"]),
+    ));
+    let checks = report["checks"].as_array().unwrap();
+    assert!(
+        checks.len() == 8 && checks.iter().all(|it| it["status"] == "Passed"),
+        "{report:#}"
+    );
+}
+
+fn assert_wrong_secret_is_denied(store: &StoreAccess) {
+    if let Some((variables, output)) = &store.denied {
+        let mut inspect = store.druid(&["inspect"]);
+        inspect.envs(variables.iter().map(|(name, it)| (name, it)));
+        refused(&mut inspect, "access denied");
+        refused(&mut inspect, output);
+    }
 }
 
 /// Simulates a store that is busy, then hangs, and finally responds.
@@ -490,18 +499,21 @@ fn amazon_backup_round_trips() {
     goes_there_and_back(&S3(S3Server::start(), S3Dialect::Amazon), V3_4_34);
 }
 
+/// These providers differ from Amazon's only in how the account is read.
 #[test]
-#[ignore = "slow: a variant of S3"]
-fn openshift_backup_round_trips() {
-    goes_there_and_back(&S3(S3Server::start(), S3Dialect::OpenShift), V3_5_27);
-}
+fn openshift_and_ecs_accounts_pass_the_store_check() {
+    // Requests to ECS are always signed for this region.
+    let ecs = S3(S3Server::start_in("US-Standard"), S3Dialect::Ecs);
+    let openshift = S3(S3Server::start(), S3Dialect::OpenShift);
 
-#[test]
-#[ignore = "slow: a variant of S3"]
-fn ecs_backup_round_trips() {
-    // The region that requests to ECS are signed for.
-    let server = S3Server::start_in("US-Standard");
-    goes_there_and_back(&S3(server, S3Dialect::Ecs), V3_4_34);
+    for server in [ecs, openshift] {
+        let store = server.at(&server.address());
+        assert_store_check_passes(&store);
+        assert_wrong_secret_is_denied(&store);
+
+        assert_eq!(store.listed(), Vec::<String>::new());
+        assert_eq!(server.left(&[]), Vec::<String>::new());
+    }
 }
 
 #[test]
