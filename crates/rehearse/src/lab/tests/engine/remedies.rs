@@ -405,20 +405,15 @@ async fn a_hash_mismatch_refusal_ends_when_the_member_is_replaced() {
 mod slow {
     use super::*;
 
-    /// An upgrade that has one member left.
-    async fn almost_finished() -> Upgrade {
-        let mut upgrade = Upgrade::paused(Size::Three, V34, V35).await;
+    /// Continues a paused upgrade until one member is left.
+    async fn upgrade_all_but_one_member(upgrade: &mut Upgrade) {
         (upgrade.want.policy.paused, upgrade.want.policy.hold_last) = (false, true);
         let is_held = |it: &Step| matches!(it, Step::Wait(wait) if matches!(wait.why, WaitReason::HeldLast { .. }));
         upgrade.run_until(|it| is_held(it).then_some(())).await;
         upgrade.want.policy.hold_last = false;
-        upgrade
     }
 
-    #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "slow: etcd keeps a CORRUPT alarm after the member that it names is replaced"]
-    async fn a_corrupt_alarm_refusal_ends_when_the_member_is_replaced_and_the_alarm_disarmed() {
-        let mut upgrade = Upgrade::paused(Size::Three, V34, V35).await;
+    async fn corrupt_alarm_refusal(upgrade: &mut Upgrade) {
         let member = upgrade.diverge().await;
         upgrade.raise_corrupt_alarm(&member).await;
         upgrade.expect("AlarmActive", &["replace"]).await;
@@ -428,26 +423,9 @@ mod slow {
             .expect("AlarmActive", &["etcdctl alarm disarm"])
             .await;
         upgrade.disarm_alarms().await;
-        upgrade.finish().await;
     }
 
-    #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "slow: etcd reports a different hash, and admits a replacement, in a cluster of mixed versions"]
-    async fn a_hash_mismatch_halt_ends_when_the_member_is_replaced() {
-        let mut upgrade = almost_finished().await;
-        let member = upgrade.diverge().await;
-        upgrade
-            .expect("HashMismatch", &["replace", "acknowledge"])
-            .await;
-        upgrade.replace(&member).await;
-        upgrade.want.acknowledged = upgrade.record.attempt;
-        upgrade.finish().await;
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "slow: etcd admits a replacement under a CORRUPT alarm in a cluster of mixed versions"]
-    async fn a_corrupt_halt_ends_when_the_member_is_replaced_and_the_alarm_disarmed() {
-        let mut upgrade = almost_finished().await;
+    async fn corrupt_alarm_halt(upgrade: &mut Upgrade) {
         let member = upgrade.diverge().await;
         upgrade.raise_corrupt_alarm(&member).await;
         upgrade
@@ -458,6 +436,30 @@ mod slow {
             .await;
         upgrade.replace(&member).await;
         upgrade.disarm_alarms().await;
+        upgrade.want.acknowledged = upgrade.record.attempt;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: etcd admits a replacement under a CORRUPT alarm, and keeps the alarm afterwards"]
+    async fn a_corrupt_refusal_and_halt_end_when_the_member_is_replaced_and_the_alarm_disarmed() {
+        let mut upgrade = Upgrade::paused(Size::Three, V34, V35).await;
+        corrupt_alarm_refusal(&mut upgrade).await;
+        upgrade_all_but_one_member(&mut upgrade).await;
+        corrupt_alarm_halt(&mut upgrade).await;
+        upgrade.finish().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: etcd reports a different hash, and admits a replacement, in a cluster of mixed versions"]
+    async fn a_hash_mismatch_halt_ends_when_the_member_is_replaced() {
+        let mut upgrade = Upgrade::paused(Size::Three, V34, V35).await;
+        upgrade_all_but_one_member(&mut upgrade).await;
+
+        let member = upgrade.diverge().await;
+        upgrade
+            .expect("HashMismatch", &["replace", "acknowledge"])
+            .await;
+        upgrade.replace(&member).await;
         upgrade.want.acknowledged = upgrade.record.attempt;
         upgrade.finish().await;
     }
