@@ -56,7 +56,11 @@ fn random_histories() {
 #[test]
 #[ignore = "slow: runs 20 random histories against real etcd beyond the three that CI runs"]
 fn more_random_histories() {
-    (101..=120).for_each(check_seed);
+    // A history spends much of its time waiting for etcd and for snapshot periods.
+    std::thread::scope(|scope| {
+        scope.spawn(|| (101..=110).for_each(check_seed));
+        scope.spawn(|| (111..=120).for_each(check_seed));
+    });
 }
 
 #[test]
