@@ -200,7 +200,7 @@ fn gateway_login(ns: &Namespace, shell: &Shell, secret: &str, flags: &str) -> St
 }
 
 #[test]
-#[ignore = "slow: four rolling updates"]
+#[ignore = "slow: etcd's gateway rejects a client certificate with a CN, and 3.4 enforces authentication too"]
 fn a_running_cluster_gets_authentication_serves_the_gateway_and_rolls_back_to_3_4() {
     let Some(operator) = Operator::shared() else {
         return;

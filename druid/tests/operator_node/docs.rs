@@ -159,7 +159,7 @@ fn assert_listed_ranges_restore(ns: &Namespace, shell: &Shell) {
 }
 
 #[test]
-#[ignore = "slow: the test of the plugin guide covers a healthy Etcd without TLS"]
+#[ignore = "slow: the plugin reaches real sidecars over TLS while etcd is restored or has no quorum"]
 fn status_follows_an_etcd_with_tls_through_restore_quorum_loss_and_hibernation() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -206,7 +206,7 @@ fn status_follows_an_etcd_with_tls_through_restore_quorum_loss_and_hibernation()
 }
 
 #[test]
-#[ignore = "slow: `alone::api_server` upgrades and rolls back under an API server in CI"]
+#[ignore = "slow: the guides' `kubectl wait` returns only once the real members run the requested version"]
 fn upgrade_and_rollback_guides_lose_no_write_and_keep_an_api_server_running() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -265,7 +265,7 @@ fn assert_marker(address: &Address) {
 }
 
 #[test]
-#[ignore = "slow: a variant of the test of managed TLS"]
+#[ignore = "slow: etcd and the sidecars accept the certificates that the guide's openssl commands issue"]
 fn tls_guide_creates_a_cluster_that_accepts_its_client_certificate() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -35,7 +35,7 @@ pub(crate) fn held(ns: &Namespace, before: &BTreeMap<String, Pod>, tls: Option<&
 }
 
 #[test]
-#[ignore = "slow: a variant of the upgrade"]
+#[ignore = "slow: Pod Security admission allows in-place restarts, and etcd 3.4 rejoins a mixed cluster"]
 fn an_edited_image_is_reverted_and_rollback_skips_the_held_member_under_restricted_pod_security() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -91,7 +91,7 @@ fn assert_edited_image_is_reported_and_reverted(ns: &Namespace) {
 }
 
 #[test]
-#[ignore = "slow: a variant of the upgrade"]
+#[ignore = "slow: the StatefulSet controller replaces pods that were already upgraded in place"]
 fn a_spec_change_during_an_upgrade_reaches_all_members() {
     let Some(operator) = Operator::shared() else {
         return;

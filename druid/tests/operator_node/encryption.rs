@@ -99,7 +99,7 @@ fn encrypted_backup_is_queried_and_restored_into_a_clone() {
 }
 
 #[test]
-#[ignore = "slow: two rolling updates, a recovery and a clone, and kubelet updates a Secret volume once a minute"]
+#[ignore = "slow: the kubelet delivers a rotated key to running sidecars, which then restore with both keys"]
 fn encrypted_etcd_is_upgraded_recovered_and_cloned_and_its_key_is_rotated() {
     let Some(operator) = Operator::shared().filter(|_| has_age()) else {
         return;

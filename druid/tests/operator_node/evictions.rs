@@ -21,7 +21,7 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 const RACE: Duration = Duration::from_secs(20);
 
 #[test]
-#[ignore = "slow: starts its own three nodes"]
+#[ignore = "slow: the real Eviction API and disruption controller race with in-place restarts"]
 fn constant_evictions_during_updates_cost_neither_the_quorum_nor_a_write() {
     let _alone = Operator::alone();
     let Some(cluster) = Cluster::three_nodes() else {

@@ -14,7 +14,7 @@ use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, OLD, Operator, STATUS_LAG, eventually, get};
 
 #[test]
-#[ignore = "slow: the Gardener test covers the gate, and this one adds limits on writes and latency"]
+#[ignore = "slow: the pod updates of a real kubelet determine the operator's API writes and status lag"]
 fn the_gate_upgrades_and_rolls_back_under_load_and_an_idle_cluster_causes_no_writes() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -29,7 +29,7 @@ pub(super) fn assert_no_hash_in_etcd(ns: &Namespace, etcd: &str) {
 }
 
 #[test]
-#[ignore = "slow: writes 2 GiB to three members"]
+#[ignore = "slow: real snapshots, hashes and restarts of 2 GiB fit in the default timeouts"]
 fn three_members_of_2_gib_are_upgraded_and_rolled_back() {
     upgrade_and_roll_back(3, 2 << 30);
 }

@@ -10,7 +10,7 @@ use super::docs::backed_up;
 use super::recovery::{leader, others};
 
 #[test]
-#[ignore = "slow: the sidecar waits 30 seconds"]
+#[ignore = "slow: a partitioned etcd loses its leader, and the kubelet restarts only that container"]
 fn a_member_without_a_leader_is_restarted() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -13,7 +13,7 @@ fn replicas(count: u8) -> Value {
 }
 
 #[test]
-#[ignore = "slow: a variant of the upgrade"]
+#[ignore = "slow: the StatefulSet controller recreates a pod on its volume while an upgrade is paused"]
 fn a_member_resumed_from_hibernation_keeps_its_version_while_the_upgrade_is_paused() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -58,7 +58,7 @@ fn a_member_resumed_from_hibernation_keeps_its_version_while_the_upgrade_is_paus
 }
 
 #[test]
-#[ignore = "slow: a variant of the upgrade"]
+#[ignore = "slow: the kubelet restarts single members in place, whose real snapshots overlap"]
 fn etcds_in_one_namespace_upgrade_concurrently_and_snapshot_only_with_a_store() {
     let Some(operator) = Operator::shared() else {
         return;

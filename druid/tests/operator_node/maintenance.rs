@@ -112,7 +112,7 @@ fn defragmentation_under_load_reclaims_space_with_one_election() {
 }
 
 #[test]
-#[ignore = "slow: a variant of the defragmentation"]
+#[ignore = "slow: the sidecar's schedule acts on the free space that a real etcd reports"]
 fn scheduled_defragmentation_runs_as_a_task_and_counts_in_the_sidecars_metrics() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -233,7 +233,7 @@ fn is_healthy(ns: &Namespace) -> i64 {
 }
 
 #[test]
-#[ignore = "slow: a variant of the snapshot compaction"]
+#[ignore = "slow: the garbage collector deletes the compaction Job with its task"]
 fn snapshot_compaction_runs_in_a_job_that_is_deleted_with_its_task() {
     let Some(operator) = Operator::shared() else {
         return;

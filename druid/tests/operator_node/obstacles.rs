@@ -44,7 +44,7 @@ fn allow(directory: &Path, mode: u32) {
 }
 
 #[test]
-#[ignore = "slow: a variant of the upgrade"]
+#[ignore = "slow: frozen etcd and sidecar processes fail the kubelet's probes and the real preflight"]
 fn an_upgrade_restarts_no_member_while_blocked_and_resumes_afterwards() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -116,7 +116,7 @@ fn nospace_heals_and_an_altered_member_is_named_until_it_is_replaced() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: real RBAC, CRD pruning and dropped packets leave only the Leases to heal NOSPACE"]
 fn maintenance_works_under_gardeners_role_crds_and_network() {
     let Some(ns) = shoot() else {
         return;
@@ -130,7 +130,7 @@ fn maintenance_works_under_gardeners_role_crds_and_network() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: the backup survives the compaction that clears etcd's NOSPACE alarm"]
 fn backups_restore_after_healing_and_live_data_is_reported_without_a_loop() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -178,7 +178,7 @@ fn backups_restore_after_healing_and_live_data_is_reported_without_a_loop() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: a cluster of etcd 3.4 and 3.5 raises NOSPACE, and is compacted and defragmented"]
 fn nospace_in_the_middle_of_an_upgrade_heals_and_free_space_is_defragmented_after_it() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -113,7 +113,7 @@ fn await_expiries(ns: &Namespace) {
 }
 
 #[test]
-#[ignore = "slow: three rolling updates"]
+#[ignore = "slow: real members keep serving while the kubelet delivers certificates of another CA"]
 fn own_secrets_are_added_to_a_running_cluster_and_their_ca_is_rotated() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -165,7 +165,7 @@ fn own_secrets_are_added_to_a_running_cluster_and_their_ca_is_rotated() {
 }
 
 #[test]
-#[ignore = "slow: a variant of the upgrade"]
+#[ignore = "slow: real members keep serving while their mounted Secrets are deleted and reissued"]
 fn upgrade_and_rollback_succeed_with_tls_on_all_connections() {
     let Some(operator) = Operator::shared() else {
         return;

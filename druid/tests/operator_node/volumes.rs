@@ -77,7 +77,7 @@ fn small_volumes(ns: &Namespace, small: &str) {
 }
 
 #[test]
-#[ignore = "slow: fills a volume"]
+#[ignore = "slow: etcd exits on ENOSPC, and the kubelet restarts it until its volume has space"]
 fn a_full_volume_stops_only_its_own_member() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -105,7 +105,7 @@ fn assert_failures_outside_transfer(report: &Report, limit: usize) {
 
 /// The other tests expect zeros, which a fixture that no longer recognizes a log message would report too.
 #[test]
-#[ignore = "slow: waits until a leader election is lost"]
+#[ignore = "slow: a real kube-apiserver and kube-controller-manager log the failures that the report counts"]
 fn the_report_shows_a_crash_and_a_quorum_loss() {
     /// Longer than etcd's request timeout and kube-controller-manager's renew deadline.
     const OUTAGE: Duration = Duration::from_secs(20);

@@ -17,7 +17,7 @@ fn enable(ns: &Namespace) -> Writer {
 }
 
 #[test]
-#[ignore = "slow: six rolling updates"]
+#[ignore = "slow: real members keep their quorum while their peer URLs and CAs change"]
 fn three_members_keep_quorum_although_the_operator_is_killed_in_each_phase() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -50,7 +50,7 @@ fn three_members_keep_quorum_although_the_operator_is_killed_in_each_phase() {
 }
 
 #[test]
-#[ignore = "slow: waits for kubelet to refresh a Secret"]
+#[ignore = "slow: a CA rotation waits until the kubelet has refreshed the Secret volumes on its own"]
 fn a_single_member_gets_certificates_and_a_rotation_replaces_lost_ca_keys() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -177,13 +177,13 @@ fn corrupt_single_member_is_restored_before_the_upgrade() {
 }
 
 #[test]
-#[ignore = "slow: a replacement, an upgrade and a rollback of three members"]
+#[ignore = "slow: etcd's hashes reveal a corrupt key of a serving leader, which is then replaced"]
 fn leader_with_a_corrupt_key_is_replaced_before_the_upgrade() {
     remedy_of_doctor_repairs_the_leader("corrupt-key", 3, corrupt_key, REFUSED);
 }
 
 #[test]
-#[ignore = "slow: a replacement, an upgrade and a rollback of three members"]
+#[ignore = "slow: etcd's hashes miss a corrupt lease, so only the leader's snapshot reveals it"]
 fn leader_with_a_corrupt_lease_is_replaced_before_the_upgrade() {
     remedy_of_doctor_repairs_the_leader("corrupt-lease", 3, corrupt_lease, HALTED);
 }

@@ -76,7 +76,7 @@ fn both_ways(ns: &Namespace, points: impl IntoIterator<Item = CrashPoint>) {
 }
 
 #[test]
-#[ignore = "slow: the simulation and a rehearsal cover crashes in CI"]
+#[ignore = "slow: the kubelet restarts members in place while the operator is in CrashLoopBackOff"]
 fn repeated_operator_crashes_restart_each_member_once() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -56,7 +56,7 @@ pub(super) fn await_image_refusal(ns: &Namespace, before: &BTreeMap<String, Pod>
 }
 
 #[test]
-#[ignore = "slow: restarts the operator"]
+#[ignore = "slow: the StatefulSet controller never replaces a pod that the kubelet holds in ImagePullBackOff"]
 fn pods_that_cannot_pull_their_image_are_recreated_when_the_image_changes() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -14,7 +14,7 @@ use test_support::operator::writer::Writer;
 const TIMEOUT: Duration = Duration::from_mins(4);
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: etcd continues a compaction or defragmentation whose operator was killed"]
 fn maintenance_resumes_after_an_operator_crash_at_every_step() {
     let Some(operator) = Operator::shared() else {
         return;

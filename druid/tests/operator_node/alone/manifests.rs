@@ -10,7 +10,7 @@ use test_support::wait::eventually;
 const SOON: Duration = Duration::from_secs(5);
 
 #[test]
-#[ignore = "slow: the demo also follows the gate"]
+#[ignore = "slow: the kubelet's probes accept a standby operator, and its SIGTERM hands over the Lease"]
 fn the_operator_runs_from_its_manifests_and_follows_its_gate() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -67,7 +67,7 @@ fn upgrade_to_3_6_and_rollback_lose_no_write() {
 }
 
 #[test]
-#[ignore = "slow: a variant of the upgrade"]
+#[ignore = "slow: etcd admits a new 3.5 member beside 3.6 members while the last 3.5 member is frozen"]
 fn a_rollback_from_3_6_finishes_after_the_last_old_member_is_replaced() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -116,7 +116,7 @@ fn assert_request_limit(client: &Address) {
 }
 
 #[test]
-#[ignore = "slow: a rolling update per minor version, in both directions"]
+#[ignore = "slow: each real etcd from 3.4 to 3.7 accepts the configuration and the data of the previous step"]
 fn a_never_written_cluster_upgrades_from_3_4_to_3_7_and_rolls_back() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -221,7 +221,7 @@ fn operate_with_authentication(namespace: &'static str, edit: impl Fn(String) ->
 }
 
 #[test]
-#[ignore = "slow: every operation in turn"]
+#[ignore = "slow: etcd's simple tokens expire with each restart, replacement, recovery and restore"]
 fn authentication_by_password_survives_every_operation() {
     operate_with_authentication("auth-password", |it| {
         it.replace("jwtKeySecretRef", "# jwtKeySecretRef")
@@ -229,7 +229,7 @@ fn authentication_by_password_survives_every_operation() {
 }
 
 #[test]
-#[ignore = "slow: every operation in turn"]
+#[ignore = "slow: etcd authorizes the sidecars' certificates during each operation"]
 fn authentication_by_certificate_survives_every_operation() {
     operate_with_authentication("auth-certificate", |it| {
         it.replace("  auth:", "  tls: { managed: true }\n  auth:")

@@ -51,7 +51,7 @@ fn answer(mut connection: TcpStream) -> Option<TcpStream> {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: the kubelet cannot terminate a pod while containerd waits for a stalled registry"]
 fn no_member_is_restarted_while_an_image_pull_is_stalled() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -94,7 +94,7 @@ fn sidecar_trust(ns: &Namespace) -> Trust {
 }
 
 #[test]
-#[ignore = "slow: starts seven clusters"]
+#[ignore = "slow: etcd and the sidecars complete real handshakes with each combination of TLS flags"]
 fn each_combination_of_tls_fields_starts_and_takes_backups() {
     let Some(operator) = Operator::shared() else {
         return;
