@@ -91,42 +91,6 @@ fn assert_edited_image_is_reported_and_reverted(ns: &Namespace) {
 }
 
 #[test]
-#[ignore = "slow: the StatefulSet controller replaces pods that were already upgraded in place"]
-fn a_spec_change_during_an_upgrade_reaches_all_members() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "edited");
-    ns.ready("main", &ns.spec("main"));
-    let (before, since) = (ns.pods("main"), ns.mark());
-    let writer = Writer::start(Address::plain(ns.client("main")));
-    held(&ns, &before, None);
-
-    let memory = json!({ "requests": { "memory": "64Mi" } });
-    ns.patch(
-        "main",
-        &json!({ "spec": {
-            "etcd": { "resources": memory }, "upgrade": { "holdLast": false },
-        } }),
-    );
-    ns.await_release("main", NEW);
-    ns.await_ready("main");
-    assert_eq!(ns.versions("main", None), [NEW.to_owned()].into());
-    let created = ns.restarts_since(since);
-    assert_eq!(created.len(), 3, "{created:?}");
-    assert!(created.values().all(|it| *it <= 2), "{created:?}");
-    for pod in ns.member_pods() {
-        let containers = pod["spec"]["containers"].as_array().unwrap();
-        let etcd = containers.iter().find(|it| it["name"] == "etcd").unwrap();
-        assert_eq!(etcd["resources"], memory, "{}", pod["metadata"]["name"]);
-    }
-    // A changed pod template starts a new attempt, which takes its own snapshot.
-    assert_eq!(ns.tasks().len(), 2, "{:?}", ns.tasks());
-    writer.finish();
-}
-
-#[test]
 fn volumes_expand_if_their_class_allows_and_other_changes_apply_regardless() {
     let Some(operator) = Operator::shared() else {
         return;

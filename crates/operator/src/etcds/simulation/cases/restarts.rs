@@ -1,13 +1,13 @@
 //! The start timeout and the disruption budget while a member restarts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use druid_operator_core::etcds::in_place::Patched;
 use druid_operator_core::etcds::{BASE, NEXT};
 use http::Method;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::case;
 use crate::etcds::simulation::{Action, Simulation, seconds};
@@ -86,6 +86,59 @@ fn a_slow_member_is_reverted_unless_its_start_timeout_is_raised() {
             it.wait(300).await;
             assert_eq!(it.versions("a"), [expected; 3]);
         });
+    }
+}
+
+#[test]
+fn a_spec_change_during_an_upgrade_reaches_all_members_with_at_most_two_restarts() {
+    case(true, async |it| {
+        let mut starts = Starts::new();
+        it.edit(0, |etcd| {
+            etcd["spec"]["upgrade"] = json!({ "enabled": true, "holdLast": true });
+        });
+        record_starts_until(it, "Paused HeldLast", &mut starts).await;
+
+        let resources = json!({ "requests": { "memory": "64Mi" } });
+        it.edit(0, |etcd| {
+            etcd["spec"]["etcd"]["resources"] = resources.clone();
+            etcd["spec"]["upgrade"]["holdLast"] = json!(false);
+        });
+        record_starts_until(it, "Succeeded null", &mut starts).await;
+
+        assert_eq!(it.versions("a"), [NEXT; 3]);
+        for (name, starts) in starts {
+            let container = &it.get("pods", name)["spec"]["containers"][0];
+            assert_eq!(container["resources"], resources, "{name}");
+
+            let restarts = starts.len() - 1;
+            assert!((1..=2).contains(&restarts), "{name}: {starts:?}");
+        }
+
+        // A changed pod template starts a new attempt, which takes its own snapshot.
+        assert_eq!(it.cluster().server.all("etcdopstasks").count(), 2);
+    });
+}
+
+/// The pod UID and the etcd image of each start of each member.
+type Starts = BTreeMap<&'static str, Vec<(Value, Value)>>;
+
+async fn record_starts_until(it: &mut Simulation, upgrade_state: &str, starts: &mut Starts) {
+    let deadline = it.now + seconds(120);
+    while it.upgrade_state("a") != upgrade_state {
+        assert!(it.now < deadline, "{}", it.operation("a"));
+
+        for name in ["a-0", "a-1", "a-2"] {
+            let pod = it.get("pods", name);
+            let start = (
+                pod["metadata"]["uid"].clone(),
+                pod["spec"]["containers"][0]["image"].clone(),
+            );
+            let earlier = starts.entry(name).or_default();
+            if !pod.is_null() && earlier.last() != Some(&start) {
+                earlier.push(start);
+            }
+        }
+        step(it).await;
     }
 }
 
