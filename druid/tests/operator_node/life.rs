@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use test_support::operator::namespace::{Namespace, Pod, enabled};
+use super::edits::upgrade;
+use test_support::operator::namespace::{Namespace, Pod};
 use test_support::operator::{NEW, OLD, Operator, eventually};
 
 fn replicas(count: u8) -> Value {
@@ -13,77 +14,83 @@ fn replicas(count: u8) -> Value {
 }
 
 #[test]
-#[ignore = "slow: the StatefulSet controller recreates a pod on its volume while an upgrade is paused"]
-fn a_member_resumed_from_hibernation_keeps_its_version_while_the_upgrade_is_paused() {
+#[ignore = "slow: the StatefulSet controller recreates a paused member, and the kubelet upgrades three at once"]
+fn single_members_keep_their_version_while_paused_and_then_upgrade_concurrently() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
-    let ns = Namespace::new(operator, "sleeps");
+    let ns = Namespace::new(operator, "singles");
+    let mut without_store = ns.single("events");
+    without_store["backup"] = json!({});
+    ns.create("other", &ns.single("other"));
+    ns.create("events", &without_store);
     ns.ready("main", &ns.single("main"));
+
+    hibernate_and_request_a_paused_upgrade(&ns);
+    ns.patch("main", &replicas(1));
+    ns.await_ready("main");
+    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
+
+    recreate_stateful_set(&ns);
+    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
+    assert!(ns.tasks().is_empty(), "{:?}", ns.tasks());
+
+    assert_concurrent_upgrades_snapshot_only_with_a_store(&ns);
+}
+
+fn hibernate_and_request_a_paused_upgrade(ns: &Namespace) {
     ns.patch("main", &replicas(0));
     eventually("all pods have ended", || {
         ns.pods("main").is_empty().then_some(())
     });
-    let paused = |it: bool| json!({ "spec": { "upgrade": { "enabled": true, "paused": it } } });
-    ns.patch("main", &paused(true));
-    let asleep = ns.until("main", "is reconciled", |it| {
+
+    ns.patch(
+        "main",
+        &upgrade(&json!({ "enabled": true, "paused": true })),
+    );
+    let hibernated = ns.until("main", "is reconciled", |it| {
         let seen = it["status"]["observedGeneration"] == it["metadata"]["generation"];
         seen.then(|| it.clone())
     });
-    assert_eq!(asleep["status"]["lastOperation"]["state"], "Succeeded");
-    let reported = |name: &str| format!("{name}{{etcd_namespace=\"sleeps\",etcd=\"main\"");
+    assert_eq!(hibernated["status"]["lastOperation"]["state"], "Succeeded");
+
+    let series = |name: &str| format!("{name}{{etcd_namespace=\"{}\",etcd=\"main\"", ns.name);
     eventually("metrics report no members", || {
         let metrics = ns.operator.metrics()?;
-        let none = reported("druid_etcd_members") + "} 0\n";
-        let conditions = metrics.contains(&reported("druid_etcd_condition"));
-        (metrics.contains(&none) && !conditions).then_some(())
+        let no_members = series("druid_etcd_members") + "} 0\n";
+        let has_conditions = metrics.contains(&series("druid_etcd_condition"));
+        (metrics.contains(&no_members) && !has_conditions).then_some(())
     });
-    ns.patch("main", &replicas(1));
-    ns.await_ready("main");
-    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
-    let before = ns.pods("main");
-    ns.kubectl(&["delete", "statefulset", "main"]);
-    eventually("all pods are recreated", || {
-        let now = ns.pods("main");
-        let other = |(name, pod): (&String, &Pod)| before[name].uid != pod.uid;
-        (now.len() == 1 && now.iter().all(other)).then_some(())
-    });
-    ns.await_ready("main");
-    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
-    assert!(ns.tasks().is_empty(), "{:?}", ns.tasks());
-    ns.patch("main", &paused(false));
-    ns.await_phase("main", 1, NEW, "Succeeded");
-    assert_eq!(ns.tasks().len(), 1, "{:?}", ns.tasks());
 }
 
-#[test]
-#[ignore = "slow: the kubelet restarts single members in place, whose real snapshots overlap"]
-fn etcds_in_one_namespace_upgrade_concurrently_and_snapshot_only_with_a_store() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "two");
-    let mut plain = ns.single("events");
-    plain["backup"] = json!({});
-    ns.create("main", &ns.single("main"));
-    ns.create("other", &ns.single("other"));
-    ns.create("events", &plain);
+fn recreate_stateful_set(ns: &Namespace) {
+    let before = ns.pods("main");
+    ns.kubectl(&["delete", "statefulset", "main"]);
+    eventually("the pod is recreated", || {
+        let pod = ns.pods("main").remove("main-0")?;
+        (pod.uid != before["main-0"].uid).then_some(())
+    });
+    ns.await_ready("main");
+}
+
+fn assert_concurrent_upgrades_snapshot_only_with_a_store(ns: &Namespace) {
     let all = ["main", "other", "events"];
     for etcd in all {
         ns.await_ready(etcd);
     }
+
     let (before, since) = (all.map(|it| ns.pods(it)), ns.mark());
     for etcd in all {
-        ns.patch(etcd, &enabled(true));
+        ns.patch(etcd, &upgrade(&json!({ "enabled": true, "paused": false })));
     }
     for (etcd, before) in all.into_iter().zip(&before) {
-        let upgrade = ns.await_phase(etcd, 1, NEW, "Succeeded");
-        assert_eq!(upgrade["snapshot"].is_null(), etcd == "events", "{upgrade}");
+        let status = ns.await_phase(etcd, 1, NEW, "Succeeded");
+        assert_eq!(status["snapshot"].is_null(), etcd == "events", "{status}");
         ns.restarted_once(etcd, before, since);
         assert_eq!(ns.versions(etcd, None), [NEW.to_owned()].into());
     }
+
     let tasks: Vec<_> = ns.tasks().into_keys().collect();
     assert_eq!(tasks, ["main-upgrade-1-try-1", "other-upgrade-1-try-1"]);
     assert!(ns.tasks().values().all(|it| it == "Succeeded"));
