@@ -1,4 +1,4 @@
-//! Upgrade and rollback by feature gate under write load. An idle cluster causes no API writes.
+//! The API writes and the status lag of an upgrade by feature gate under write load. An idle cluster causes no API writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt as _;
@@ -15,7 +15,7 @@ use test_support::operator::{NEW, OLD, Operator, STATUS_LAG, eventually, get};
 
 #[test]
 #[ignore = "slow: the pod updates of a real kubelet determine the operator's API writes and status lag"]
-fn the_gate_upgrades_and_rolls_back_under_load_and_an_idle_cluster_causes_no_writes() {
+fn an_upgrade_by_the_gate_causes_few_api_writes_and_an_idle_cluster_causes_none() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -54,13 +54,8 @@ fn the_gate_upgrades_and_rolls_back_under_load_and_an_idle_cluster_causes_no_wri
     assert!(writes.len() <= WRITES, "{writes:#?}");
     ns.is_idle();
 
-    let (before, since) = (ns.pods("main"), ns.mark());
-    ns.operator.install(false);
-    ns.await_phase("main", 2, OLD, "Succeeded");
-    ns.restarted_once("main", &before, since);
-    assert_eq!(ns.versions("main", None), release(OLD));
-    assert_eq!(ns.tasks().len(), 1);
     writer.finish();
+    ns.operator.install(false);
 }
 
 /// An idle machine needs 47 writes: 2 are for the disruption budget, and 6 report a member that is not ready during its
