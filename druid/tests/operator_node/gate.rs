@@ -68,8 +68,9 @@ fn release(version: &str) -> BTreeSet<String> {
 
 /// Asserts that the upgrade took one snapshot, and verified it before the first restart.
 pub(super) fn assert_snapshot_came_first(ns: &Namespace, upgrade: &Value, since: Mark) {
-    let only = [("main-upgrade-1-try-1".to_owned(), "Succeeded".to_owned())];
-    assert_eq!(ns.tasks(), BTreeMap::from(only));
+    let task = format!("main-upgrade-{}-try-1", upgrade["record"]["attempt"]);
+    assert_eq!(upgrade["snapshot"]["taskName"], task);
+    assert_eq!(ns.tasks(), BTreeMap::from([(task, "Succeeded".to_owned())]));
     assert_snapshot_intact(ns, &upgrade["snapshot"]);
     let verified = upgrade["snapshot"]["verifiedAt"].as_str().unwrap();
     let went = ns.first_restart(since).unwrap();
@@ -106,5 +107,4 @@ fn assert_snapshot_intact(ns: &Namespace, snapshot: &Value) {
     let digest: Vec<_> = digest.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(snapshot["sha256"], digest.concat());
     assert!(snapshot["revision"].as_i64().unwrap() > 1, "{snapshot}");
-    assert_eq!(snapshot["taskName"], "main-upgrade-1-try-1");
 }

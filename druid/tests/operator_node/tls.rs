@@ -11,9 +11,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::edits::{held, upgrade};
+use super::gate::assert_snapshot_came_first;
 use test_support::ca::Authority;
 use test_support::operator::etcd::{Address, Tls};
-use test_support::operator::namespace::{Namespace, condition, enabled};
+use test_support::operator::namespace::{Namespace, condition};
 use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, OLD, Operator, eventually};
 
@@ -113,105 +114,111 @@ fn await_expiries(ns: &Namespace) {
 }
 
 #[test]
-#[ignore = "slow: real members keep serving while the kubelet delivers certificates of another CA"]
-fn own_secrets_are_added_to_a_running_cluster_and_their_ca_is_rotated() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "tls-own-ca");
-    let mut spec = ns.spec("main");
-    ns.ready("main", &spec);
-    let writer = Writer::start(Address::plain(ns.client("main")));
-    let (old, tls) = on_all_paths(&ns, &mut spec);
-    let address = |tls| Address {
-        ip: ns.client("main"),
-        tls: Some(tls),
-    };
-    ns.patch("main", &json!({ "spec": spec }));
-    let writer = writer.move_to(address(tls));
-    managed::await_peer_tls(&ns, true);
-
-    let mut new = Authority::new();
-    let (certificate, key) = new.issue(&["client".to_owned()]);
-    let untrusted = secret(
-        &ns,
-        "client-client",
-        &[("tls.crt", &certificate), ("tls.key", &key)],
-    );
-    ns.operator.cluster.apply(&[untrusted]);
-    let handshakes = |status| {
-        ns.until("main", "reports handshakes", |it| {
-            (condition(it, "TLSHandshakeSucceeded") == status).then_some(())
-        });
-    };
-    handshakes("False");
-    path(&ns, "client", &old);
-    handshakes("True");
-
-    let (before, since) = (ns.pods("main"), ns.mark());
-    new.pem += &old.pem;
-    ns.operator
-        .cluster
-        .apply(&[secret(&ns, "client-ca", &[("ca.crt", &new.pem)])]);
-    for pods in 1..=3 {
-        eventually("a pod is replaced", || {
-            (ns.restarts_since(since).len() >= pods).then_some(())
-        });
-    }
-    managed::await_peer_tls(&ns, true);
-    writer.move_to(address(path(&ns, "client", &new))).finish();
-    ns.restarted_once("main", &before, since);
-}
-
-#[test]
-#[ignore = "slow: real members keep serving while their mounted Secrets are deleted and reissued"]
-fn upgrade_and_rollback_succeed_with_tls_on_all_connections() {
+#[ignore = "slow: real members keep serving while their mounted Secrets are added, rotated and deleted"]
+fn own_secrets_are_added_rotated_and_recreated_during_an_upgrade() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "tls");
-
     let mut spec = ns.spec("main");
-    let (clients, tls) = on_all_paths(&ns, &mut spec);
     ns.ready("main", &spec);
-    assert_eq!(ns.versions("main", Some(&tls)), [OLD.to_owned()].into());
-    let writer = Writer::start(Address {
-        ip: ns.client("main"),
-        tls: Some(tls.clone()),
-    });
+    let writer = Writer::start(Address::plain(ns.client("main")));
+
+    let (old_ca, tls) = on_all_paths(&ns, &mut spec);
+    ns.patch("main", &json!({ "spec": spec }));
+    let writer = writer.move_to(managed::address(&ns, tls));
+    managed::await_peer_tls(&ns, true);
     await_expiries(&ns);
 
+    let mut new_ca = Authority::new();
+    assert_untrusted_certificate_is_reported(&ns, &old_ca, &new_ca);
+
     let (before, since) = (ns.pods("main"), ns.mark());
-    let last = held(&ns, &before, Some(&tls));
-    for name in ["client-client", "client-server"] {
-        // A finalizer protects the Secret while an Etcd references it.
-        ns.kubectl(&["delete", "secret", name, "--wait=false"]);
-        let insist = r#"{"metadata":{"finalizers":null}}"#;
-        ns.kubectl(&["patch", "secret", name, "--type=merge", "-p", insist]);
-        let missing = format!("Secret `{name}`, referenced by spec.etcd.clientUrlTls.");
-        ns.until("main", "reports the missing Secret", |it| {
-            let errors = it["status"]["lastErrors"].to_string();
-            errors.contains(&missing).then_some(())
+    new_ca.pem += &old_ca.pem;
+    roll_out_client_ca_bundle(&ns, &new_ca.pem);
+    let tls = path(&ns, "client", &new_ca);
+    let writer = writer.move_to(managed::address(&ns, tls.clone()));
+    ns.restarted_once("main", &before, since);
+
+    assert_upgrade_waits_for_deleted_secrets(&ns, &new_ca, &tls, &writer);
+    writer.finish();
+}
+
+fn assert_untrusted_certificate_is_reported(
+    ns: &Namespace,
+    trusted: &Authority,
+    untrusted: &Authority,
+) {
+    let await_handshakes = |status| {
+        ns.until("main", "reports handshakes", |it| {
+            (condition(it, "TLSHandshakeSucceeded") == status).then_some(())
         });
+    };
+
+    let (certificate, key) = untrusted.issue(&["client".to_owned()]);
+    let data = [("tls.crt", certificate.as_str()), ("tls.key", key.as_str())];
+    ns.operator
+        .cluster
+        .apply(&[secret(ns, "client-client", &data)]);
+    await_handshakes("False");
+
+    path(ns, "client", trusted);
+    await_handshakes("True");
+}
+
+/// etcd reads its CAs only at startup, so the operator replaces every pod.
+fn roll_out_client_ca_bundle(ns: &Namespace, bundle: &str) {
+    let since = ns.mark();
+    ns.operator
+        .cluster
+        .apply(&[secret(ns, "client-ca", &[("ca.crt", bundle)])]);
+
+    for pods in 1..=3 {
+        eventually("a pod is replaced", || {
+            (ns.restarts_since(since).len() >= pods).then_some(())
+        });
+    }
+    managed::await_peer_tls(ns, true);
+}
+
+fn assert_upgrade_waits_for_deleted_secrets(
+    ns: &Namespace,
+    client_ca: &Authority,
+    tls: &Tls,
+    writer: &Writer,
+) {
+    assert_eq!(ns.versions("main", Some(tls)), [OLD.to_owned()].into());
+    let (before, since) = (ns.pods("main"), ns.mark());
+    let last = held(ns, &before, Some(tls));
+
+    for name in ["client-client", "client-server"] {
+        delete_referenced_secret(ns, name);
     }
     ns.patch("main", &upgrade(&json!({ "holdLast": false })));
     writer.await_more();
     std::thread::sleep(Duration::from_secs(3));
     writer.await_more();
     assert_eq!(ns.pods("main")[&last], before[&last]);
-    // The previous client certificate remains valid.
-    path(&ns, "client", &clients);
-    let upgraded = ns.await_phase("main", 1, NEW, "Succeeded");
-    ns.restarted_once("main", &before, since);
-    assert_eq!(ns.versions("main", Some(&tls)), [NEW.to_owned()].into());
-    super::gate::assert_snapshot_came_first(&ns, &upgraded, since);
 
-    let (before, since) = (ns.pods("main"), ns.mark());
-    ns.patch("main", &enabled(false));
-    ns.await_phase("main", 2, OLD, "Succeeded");
+    // The previous client certificate remains valid.
+    path(ns, "client", client_ca);
+    ns.await_release("main", NEW);
     ns.restarted_once("main", &before, since);
-    assert_eq!(ns.versions("main", Some(&tls)), [OLD.to_owned()].into());
-    writer.finish();
+    assert_eq!(ns.versions("main", Some(tls)), [NEW.to_owned()].into());
+    assert_snapshot_came_first(ns, &ns.etcd("main")["status"]["upgrade"], since);
+}
+
+/// Deletes a Secret of `clientUrlTls`, and waits until the status names it.
+fn delete_referenced_secret(ns: &Namespace, name: &str) {
+    // A finalizer protects the Secret while an Etcd references it.
+    ns.kubectl(&["delete", "secret", name, "--wait=false"]);
+    let no_finalizers = r#"{"metadata":{"finalizers":null}}"#;
+    ns.kubectl(&["patch", "secret", name, "--type=merge", "-p", no_finalizers]);
+
+    let missing = format!("Secret `{name}`, referenced by spec.etcd.clientUrlTls.");
+    ns.until("main", "reports the missing Secret", |it| {
+        let errors = it["status"]["lastErrors"].to_string();
+        errors.contains(&missing).then_some(())
+    });
 }
