@@ -273,9 +273,9 @@ fn tls_guide_creates_a_cluster_that_accepts_its_client_certificate() {
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "guide-tls");
     let shell = Shell::new(&ns);
-    // The guide first enables managed TLS on an existing Etcd.
-    ns.ready("main", &ns.spec("main"));
-    shell.follow(blocks("guides/tls.md"));
+    // The first block enables managed TLS on an existing Etcd, and runs in `tls::managed`.
+    shell.follow(blocks("guides/tls.md").into_iter().skip(1));
+
     let read = |file: &str| std::fs::read_to_string(shell.dir.path().join(file)).unwrap();
     let address = Address {
         ip: ns.client("secure"),

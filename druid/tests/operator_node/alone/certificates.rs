@@ -2,7 +2,6 @@
 
 use serde_json::json;
 
-use crate::operator_node::docs::Shell;
 use crate::operator_node::tls::managed::{address, await_peer_tls, credentials, rotate};
 use test_support::operator::Operator;
 use test_support::operator::etcd::Address;
@@ -47,40 +46,4 @@ fn three_members_keep_quorum_although_the_operator_is_killed_in_each_phase() {
     await_peer_tls(&ns, false);
     writer.check_gap("disabling");
     writer.finish();
-}
-
-#[test]
-#[ignore = "slow: a CA rotation waits until the kubelet has refreshed the Secret volumes on its own"]
-fn a_single_member_gets_certificates_and_a_rotation_replaces_lost_ca_keys() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "tls-lost-ca");
-    ns.ready("main", &ns.single("main"));
-    let writer = enable(&ns);
-    ns.kubectl(&["delete", "secret", "main-ca-keys", "--wait=false"]);
-    ns.kubectl(&[
-        "patch",
-        "secret",
-        "main-ca-keys",
-        "--type=merge",
-        "-p",
-        r#"{"metadata":{"finalizers":null}}"#,
-    ]);
-    ns.until("main", "reports the loss", |it| {
-        it["status"]["lastErrors"]
-            .to_string()
-            .contains("rotate-ca")
-            .then_some(())
-    });
-    let since = ns.mark();
-    Shell::new(&ns).run(
-        "kubectl druid rotate-ca main --client-wait 0s --limit 6m --wait",
-        0,
-    );
-    assert_eq!(ns.restarts_since(since)["main-0"], 2);
-    writer
-        .move_to(address(&ns, credentials(&ns, "main-client-tls")))
-        .finish();
 }

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
 use crate::operator_node::docs::Shell;
+use test_support::docs::blocks;
 use test_support::operator::etcd::{self, Address, Tls};
 use test_support::operator::namespace::{Namespace, TASKS, condition, text};
 use test_support::operator::writer::Writer;
@@ -195,4 +196,47 @@ fn check_access_without_a_certificate(ns: &Namespace) {
     let plan = shell.output("kubectl druid restore-plan main -o json");
     let plan: serde_json::Value = serde_json::from_str(&plan).unwrap();
     assert!(plan["restoredSize"].is_u64(), "{plan:#}");
+}
+
+#[test]
+#[ignore = "slow: a CA rotation waits until the kubelet has refreshed the Secret volumes on its own"]
+fn a_single_member_gets_certificates_and_a_rotation_replaces_lost_ca_keys() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "tls-lost-ca");
+    ns.ready("main", &ns.single("main"));
+    let writer = Writer::start(Address::plain(ns.client("main")));
+
+    let shell = Shell::new(&ns);
+    let enable_managed_tls = blocks("guides/tls.md").into_iter().next();
+    shell.follow(enable_managed_tls);
+    let writer = writer.move_to(address(&ns, credentials(&ns, "main-client-tls")));
+
+    ns.kubectl(&["delete", "secret", "main-ca-keys", "--wait=false"]);
+    ns.kubectl(&[
+        "patch",
+        "secret",
+        "main-ca-keys",
+        "--type=merge",
+        "-p",
+        r#"{"metadata":{"finalizers":null}}"#,
+    ]);
+    ns.until("main", "reports the loss", |it| {
+        it["status"]["lastErrors"]
+            .to_string()
+            .contains("rotate-ca")
+            .then_some(())
+    });
+
+    let since = ns.mark();
+    shell.run(
+        "kubectl druid rotate-ca main --client-wait 0s --limit 6m --wait",
+        0,
+    );
+    assert_eq!(ns.restarts_since(since)["main-0"], 2);
+    writer
+        .move_to(address(&ns, credentials(&ns, "main-client-tls")))
+        .finish();
 }
