@@ -101,18 +101,28 @@ fn each_combination_of_tls_fields_starts_and_takes_backups() {
     };
     let _shared = Operator::share();
 
-    for name in [
-        "tls-client",
-        "tls-backup",
-        "tls-client-peer-backup-serveronly",
-        "tls-single-peer",
-        "tls-single-client-peer-serveronly",
-        "tls-single-client-backup",
-        "tls-single-peer-backup",
-    ] {
-        let ns = Namespace::new(operator.clone(), name);
-        let spec = spec(&ns);
-        ns.ready("main", &spec);
-        check_backups(&ns, spec["backup"]["tls"].is_object());
+    // The clusters of a batch start together. A batch has at most five members, to leave CPU time for other tests.
+    let batches: [&[&str]; 3] = [
+        &["tls-client", "tls-single-peer"],
+        &["tls-backup", "tls-single-client-peer-serveronly"],
+        &[
+            "tls-client-peer-backup-serveronly",
+            "tls-single-client-backup",
+            "tls-single-peer-backup",
+        ],
+    ];
+    for batch in batches {
+        let mut started = Vec::new();
+        for name in batch {
+            let ns = Namespace::new(operator.clone(), name);
+            let spec = spec(&ns);
+            ns.create("main", &spec);
+            started.push((ns, spec));
+        }
+
+        for (ns, spec) in started {
+            ns.await_ready("main");
+            check_backups(&ns, spec["backup"]["tls"].is_object());
+        }
     }
 }
