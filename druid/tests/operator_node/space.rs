@@ -8,10 +8,14 @@ use super::docs::Shell;
 use super::gardener::shoot;
 use super::recovery::{destroy, volume};
 use super::tasks::{await_success, create};
+use super::volumes::{
+    assert_full_volume_stops_only_its_own_member, create_volumes_with_a_small_one,
+};
 use test_support::docs::blocks;
 use test_support::etcd::alter_database;
 use test_support::operator::etcd::{self, Address};
 use test_support::operator::namespace::{Namespace, TASKS, condition, text};
+use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, Operator, eventually};
 use test_support::wait::poll;
 
@@ -178,55 +182,74 @@ fn backups_restore_after_healing_and_live_data_is_reported_without_a_loop() {
 }
 
 #[test]
-#[ignore = "slow: a cluster of etcd 3.4 and 3.5 raises NOSPACE, and is compacted and defragmented"]
-fn nospace_in_the_middle_of_an_upgrade_heals_and_free_space_is_defragmented_after_it() {
+#[ignore = "slow: etcd exits on a full volume, and a cluster of 3.4 and 3.5 raises and clears NOSPACE"]
+fn an_upgrade_outlasts_a_full_volume_and_nospace_and_free_space_is_defragmented_after_it() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "space-upgrade");
-    let address = start(&ns, with_fast_heartbeat(ns.spec("main")));
+    let mut spec = with_fast_heartbeat(ns.spec("main"));
+    spec["storageClass"] = json!(create_volumes_with_a_small_one(&ns));
+    spec["upgrade"]["holdLast"] = json!(true);
+    let address = start(&ns, spec);
+    let without_maintenance = json!({ "spec": { "maintenance": { "enabled": false } } });
+    ns.patch("main", &without_maintenance);
+    let writer = Writer::start(address.clone());
+
+    assert_full_volume_stops_only_its_own_member(&ns, &writer);
+    await_upgrade_reason(&ns, "HeldLast");
+
+    assert_nospace_blocks_the_upgrade_until_it_heals(&ns, &address);
+    ns.await_release("main", NEW);
+    writer.finish();
+
+    assert_free_space_is_defragmented(&ns, &address);
+}
+
+fn await_upgrade_reason(ns: &Namespace, reason: &str) {
+    ns.until("main", reason, |it| {
+        (it["status"]["upgrade"]["reason"] == reason).then_some(())
+    });
+}
+
+fn assert_nospace_blocks_the_upgrade_until_it_heals(ns: &Namespace, address: &Address) {
     let patch = |spec: Value| ns.patch("main", &json!({ "spec": spec }));
-    let await_reason = |reason: &str| {
-        ns.until("main", reason, |it| {
-            (it["status"]["upgrade"]["reason"] == reason).then_some(())
-        });
-    };
-    patch(
-        json!({ "maintenance": { "enabled": false }, "upgrade": { "enabled": true, "holdLast": true } }),
-    );
-    await_reason("HeldLast");
-    fill(&address, 2);
+    fill(address, 2);
+
     patch(json!({ "upgrade": { "holdLast": false } }));
-    await_reason("AlarmActive");
-    await_problem(&ns, SPACE, "automatic maintenance is disabled");
+    await_upgrade_reason(ns, "AlarmActive");
+    await_problem(ns, SPACE, "automatic maintenance is disabled");
+
     patch(
         json!({ "maintenance": { "enabled": true, "defragmentMinSize": "2Mi", "defragmentInterval": "1s" } }),
     );
-    await_write(&address, "healed", "yes");
-    ns.await_release("main", NEW);
+    await_write(address, "healed", "yes");
+}
 
+fn assert_free_space_is_defragmented(ns: &Namespace, address: &Address) {
     for _ in 0..40 {
         eventually("a write succeeds", || {
-            put(&address, "large", &"x".repeat(100 << 10)).ok()
+            put(address, "large", &"x".repeat(100 << 10)).ok()
         });
     }
     create(
-        &ns,
+        ns,
         "a-delta",
         &json!({ "onDemandSnapshot": { "type": "delta" } }),
     );
     create(
-        &ns,
+        ns,
         "compact",
         &json!({ "onDemandMaintenance": { "etcdCompaction": true } }),
     );
+
     // etcd updates the size in use only when it commits a write.
     eventually("free space causes a task", || {
-        put(&address, "tick", "tock").ok()?;
+        put(address, "tick", "tock").ok()?;
         ns.tasks().remove("main-maintenance-2")
     });
-    let result = &await_task(&ns, "main-maintenance-2")["result"];
+    let result = &await_task(ns, "main-maintenance-2")["result"];
     assert!(
         result["compactedRevision"].is_null() && result["reclaimedBytes"].as_i64() > Some(6 << 20),
         "{result}"

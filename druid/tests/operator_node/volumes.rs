@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use test_support::operator::etcd::Address;
+use test_support::operator::Operator;
 use test_support::operator::namespace::{Namespace, enabled, text};
 use test_support::operator::writer::Writer;
-use test_support::operator::{NEW, Operator};
 
 #[test]
 fn a_missing_volume_is_reported_with_the_warning_of_its_pvc() {
@@ -48,15 +47,26 @@ fn a_missing_volume_is_reported_with_the_warning_of_its_pvc() {
     ns.kubectl(&["delete", "storageclass", "late"]);
 }
 
-/// Creates three volumes in a separate storage class, and mounts a small file system at `small`.
-fn small_volumes(ns: &Namespace, small: &str) {
+/// The volume of `main-1`, on the node.
+const SMALL_VOLUME: &str = "/tmp/full-1";
+
+/// Creates three volumes, of which [`SMALL_VOLUME`] has a small file system. Returns their storage class.
+pub(super) fn create_volumes_with_a_small_one(ns: &Namespace) -> &'static str {
+    let class = "full";
     let cluster = &ns.operator.cluster;
     let volumes = (0..3).map(|ordinal| {
         let directory = format!("/tmp/full-{ordinal}");
         let created = cluster.on_node("mkdir", &["--mode=777", &directory]);
         assert!(created.status.success(), "{created:?}");
-        if directory == small {
-            let options = ["-t", "tmpfs", "-o", "size=200m,mode=777", "tmpfs", small];
+        if directory == SMALL_VOLUME {
+            let options = [
+                "-t",
+                "tmpfs",
+                "-o",
+                "size=200m,mode=777",
+                "tmpfs",
+                SMALL_VOLUME,
+            ];
             let created = cluster.on_node("mount", &options);
             assert!(created.status.success(), "{created:?}");
         }
@@ -69,29 +79,18 @@ fn small_volumes(ns: &Namespace, small: &str) {
                 "claimRef": { "namespace": ns.name, "name": format!("main-main-{ordinal}") },
                 "hostPath": { "path": directory },
                 "persistentVolumeReclaimPolicy": "Retain",
-                "storageClassName": "full",
+                "storageClassName": class,
             },
         })
     });
     cluster.apply(&volumes.collect::<Vec<_>>());
+    class
 }
 
-#[test]
-#[ignore = "slow: etcd exits on ENOSPC, and the kubelet restarts it until its volume has space"]
-fn a_full_volume_stops_only_its_own_member() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "full");
-    let small = "/tmp/full-1";
-    small_volumes(&ns, small);
-    let mut spec = ns.spec("main");
-    spec["storageClass"] = json!("full");
-    ns.ready("main", &spec);
+/// Fills the small volume, requests an upgrade, and frees the volume again.
+pub(super) fn assert_full_volume_stops_only_its_own_member(ns: &Namespace, writer: &Writer) {
     let (before, since) = (ns.pods("main"), ns.mark());
-    let writer = Writer::start(Address::plain(ns.client("main")));
-    let ballast = format!("{small}/ballast");
+    let ballast = format!("{SMALL_VOLUME}/ballast");
     let of = format!("of={ballast}");
     let node = |program: &str, args: &[&str]| ns.operator.cluster.on_node(program, args);
     let filled = node("dd", &["if=/dev/zero", &of, "bs=64k"]);
@@ -111,6 +110,4 @@ fn a_full_volume_stops_only_its_own_member() {
 
     let removed = node("rm", &[&ballast]);
     assert!(removed.status.success(), "{removed:?}");
-    ns.await_release("main", NEW);
-    writer.finish();
 }
