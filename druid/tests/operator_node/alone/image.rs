@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use test_support::operator::namespace::{Namespace, Pod, condition, text};
-use test_support::operator::{NEW, OLD, Operator, eventually};
+use test_support::operator::{NEW, OLD, eventually};
 
 /// Points an image vector entry to an image that cannot be pulled.
 fn nowhere(objects: &mut [Value], name: &str) {
@@ -55,14 +55,8 @@ pub(super) fn await_image_refusal(ns: &Namespace, before: &BTreeMap<String, Pod>
     text(&upgrade["message"])
 }
 
-#[test]
-#[ignore = "slow: the StatefulSet controller never replaces a pod that the kubelet holds in ImagePullBackOff"]
-fn pods_that_cannot_pull_their_image_are_recreated_when_the_image_changes() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _alone = Operator::alone();
-    let ns = Namespace::new(operator, "stranded");
+/// Creates the single-member Etcd `main` with an image that cannot be pulled, and then corrects the image vector.
+pub(super) fn assert_pod_without_its_image_is_recreated_when_the_image_changes(ns: &Namespace) {
     ns.operator
         .install_with(false, |all| nowhere(all, "etcd-wrapper"));
     ns.create("main", &ns.single("main"));
@@ -75,6 +69,7 @@ fn pods_that_cannot_pull_their_image_are_recreated_when_the_image_changes() {
         };
         (pods.len() == 1 && pods.iter().all(waits)).then_some(())
     });
+
     let before = ns.pods("main");
     ns.operator.install(false);
     ns.await_ready("main");

@@ -1,11 +1,14 @@
-//! An image pull from a registry that never completes its response.
+//! Image pulls from a registry that is unreachable, and from one that never completes its response.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use super::image::{await_image_refusal, in_registry};
+use super::image::{
+    assert_pod_without_its_image_is_recreated_when_the_image_changes, await_image_refusal,
+    in_registry,
+};
 use test_support::operator::Operator;
 use test_support::operator::etcd::Address;
 use test_support::operator::namespace::{Namespace, condition, enabled, text};
@@ -51,18 +54,24 @@ fn answer(mut connection: TcpStream) -> Option<TcpStream> {
 }
 
 #[test]
-#[ignore = "slow: the kubelet cannot terminate a pod while containerd waits for a stalled registry"]
-fn no_member_is_restarted_while_an_image_pull_is_stalled() {
+#[ignore = "slow: the kubelet reports a failed pull, and cannot terminate a pod during a stalled pull"]
+fn a_failed_pull_is_repaired_by_another_image_and_a_stalled_pull_restarts_no_member() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _alone = Operator::alone();
     let ns = Namespace::new(operator, "stalled");
+
+    assert_pod_without_its_image_is_recreated_when_the_image_changes(&ns);
+    assert_stalled_pull_restarts_no_member(&ns);
+    ns.operator.install(false);
+}
+
+fn assert_stalled_pull_restarts_no_member(ns: &Namespace) {
     let registry = StalledRegistry::start(ns.operator.cluster.listen_on_node());
     ns.operator.install_with(false, |all| {
         in_registry(all, "etcd-wrapper-next", &registry.address.to_string());
     });
-    ns.ready("main", &ns.single("main"));
     let before = ns.pods("main");
     let writer = Writer::start(Address::plain(ns.client("main")));
     ns.patch("main", &enabled(true));
@@ -79,7 +88,6 @@ fn no_member_is_restarted_while_an_image_pull_is_stalled() {
 
     // Once the pull fails, the image counts as unusable.
     drop(registry);
-    await_image_refusal(&ns, &before);
+    await_image_refusal(ns, &before);
     writer.finish();
-    ns.operator.install(false);
 }
