@@ -164,16 +164,10 @@ fn a_never_written_cluster_upgrades_from_3_4_to_3_7_and_rolls_back() {
 }
 
 /// Adopts an authenticated cluster, and runs every operation under the load of a restricted user.
-fn operate_with_authentication(namespace: &'static str, edit: impl Fn(String) -> String) {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _alone = Operator::alone();
-    install_with_versions(&operator, &LATER[..2]);
-    let ns = Namespace::new(operator, namespace);
-    let shell = Shell::new(&ns);
-    adopt(&ns, &shell, edit);
-    let application = Application::new(&ns);
+fn operate_with_authentication(ns: &Namespace, edit: impl Fn(String) -> String) {
+    let shell = Shell::new(ns);
+    adopt(ns, &shell, edit);
+    let application = Application::new(ns);
     for (minor, version) in [("3.6", LATER[1]), ("3.5", LATER[0])] {
         application.during(minor, || {
             ns.patch(
@@ -197,18 +191,18 @@ fn operate_with_authentication(namespace: &'static str, edit: impl Fn(String) ->
         application.keys("app:app"),
         etcd::block(async { application.client("root:secret").revision(TIMEOUT).await }).unwrap(),
     );
-    destroy(&ns, &["main-0", "main-2"]);
-    await_loss(&ns);
+    destroy(ns, &["main-0", "main-2"]);
+    await_loss(ns);
     application.after(keys.clone(), "recovery", || {
         shell.run(
             "kubectl druid recover main --confirm --wait --timeout 5m",
             0,
         );
-        await_recovered(&ns);
+        await_recovered(ns);
     });
 
     // The restore brings back the old root password.
-    set_root_password(&ns, "rotated-password");
+    set_root_password(ns, "rotated-password");
     shell.run(
         &format!(
             "kubectl druid restore main --to-revision {revision} --confirm --wait --timeout 5m"
@@ -217,21 +211,31 @@ fn operate_with_authentication(namespace: &'static str, edit: impl Fn(String) ->
     );
     assert_eq!(application.keys("root:rotated-password"), keys);
     assert_eq!(application.denials(), 9);
-    ns.operator.install(false);
 }
 
 #[test]
-#[ignore = "slow: etcd's simple tokens expire with each restart, replacement, recovery and restore"]
-fn authentication_by_password_survives_every_operation() {
-    operate_with_authentication("auth-password", |it| {
-        it.replace("jwtKeySecretRef", "# jwtKeySecretRef")
-    });
-}
+#[ignore = "slow: etcd 3.5 and 3.6 enforce passwords, tokens and certificates during every operation"]
+fn authentication_by_password_and_by_certificate_survives_every_operation() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _alone = Operator::alone();
+    install_with_versions(&operator, &LATER[..2]);
 
-#[test]
-#[ignore = "slow: etcd authorizes the sidecars' certificates during each operation"]
-fn authentication_by_certificate_survives_every_operation() {
-    operate_with_authentication("auth-certificate", |it| {
-        it.replace("  auth:", "  tls: { managed: true }\n  auth:")
+    // Both clusters mostly wait for restarts and grace periods, so they run concurrently.
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let ns = Namespace::new(operator.clone(), "auth-password");
+            operate_with_authentication(&ns, |manifest| {
+                manifest.replace("jwtKeySecretRef", "# jwtKeySecretRef")
+            });
+        });
+        scope.spawn(|| {
+            let ns = Namespace::new(operator.clone(), "auth-certificate");
+            operate_with_authentication(&ns, |manifest| {
+                manifest.replace("  auth:", "  tls: { managed: true }\n  auth:")
+            });
+        });
     });
+    operator.install(false);
 }
