@@ -9,6 +9,7 @@ use super::docs::Shell;
 use super::queries::assert_backups_can_be_queried;
 use super::recovery::{TIMEOUT, await_loss, await_recovered, destroy, leader, others, recover};
 use super::tasks::{await_success, create};
+use super::tls::managed::refresh_volumes;
 use crate::encryption::{has_age, reveals};
 use test_support::docs::blocks;
 use test_support::operator::etcd::{self, Address};
@@ -26,7 +27,7 @@ fn inspect(store: &Path) -> Value {
 
 /// Waits until the newest full snapshot is encrypted, and the snapshots have this many sets of recipients.
 fn await_keys(store: &Path, sets: usize) {
-    // This follows a whole rolling update, or kubelet's periodic update of the Secret volume.
+    // This follows a whole rolling update, or the kubelet's update of the Secret volume.
     let pause = Duration::from_secs(1);
     poll(TIMEOUT, pause, "a full snapshot has the new key", || {
         let report = store.exists().then(|| inspect(store))?;
@@ -139,6 +140,7 @@ fn encrypted_etcd_is_upgraded_recovered_and_cloned_and_its_key_is_rotated() {
     ns.await_ready("main");
 
     shell.follow(guide.next());
+    refresh_volumes(&ns, "rotated");
     await_keys(&store, 2);
     writer.await_more();
 
