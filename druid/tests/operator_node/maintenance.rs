@@ -112,41 +112,95 @@ fn defragmentation_under_load_reclaims_space_with_one_election() {
 }
 
 #[test]
-#[ignore = "slow: the sidecar's schedule acts on the free space that a real etcd reports"]
-fn scheduled_defragmentation_runs_as_a_task_and_counts_in_the_sidecars_metrics() {
+#[ignore = "slow: the garbage collector deletes a task's Job, and etcd reports free space to the schedule"]
+fn snapshot_compaction_and_scheduled_defragmentation_run_as_tasks() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
-    let ns = Namespace::new(operator, "scheduled-defrag");
+    let ns = Namespace::new(operator, "compacted");
     let mut spec = ns.single("main");
-    spec["backup"] = json!({});
     spec["etcd"]["defragmentationSchedule"] = json!("* * * * *");
     ns.ready("main", &spec);
     let address = Address::plain(ns.client("main"));
-    let put =
-        |value: &str| etcd::block(async { eventually_put(&address.channel(), "key", value).await });
+    // etcd updates the size in use only when it commits a write, so the schedule needs this writer too.
+    let writer = Writer::start(address.clone());
+
+    let delta = create_free_space(&ns, &address);
+    // This step runs while the schedule waits for the next full minute.
+    assert_snapshot_compaction_runs_in_a_job_that_is_deleted_with_its_task(&ns, &delta);
+    assert_scheduled_defragmentation_counts_in_the_sidecars_metrics(&ns);
+    writer.finish();
+}
+
+/// Overwrites a large value and compacts its history. Returns the delta snapshot that precedes the compaction.
+fn create_free_space(ns: &Namespace, address: &Address) -> Value {
+    let value = "x".repeat(100 << 10);
     for _ in 0..40 {
-        put(&"x".repeat(100 << 10));
+        etcd::block(async { eventually_put(&address.channel(), "key", &value).await });
     }
+
     create(
-        &ns,
-        "compact",
-        &json!({ "onDemandMaintenance": { "etcdCompaction": true } }),
+        ns,
+        "delta",
+        &json!({ "onDemandSnapshot": { "type": "delta" } }),
     );
-    await_success(&ns, "compact");
-    // etcd updates the size in use only when it commits a write.
+    let delta = await_success(ns, "delta")["result"]["snapshot"].clone();
+
+    let compaction = json!({ "onDemandMaintenance": { "etcdCompaction": true } });
+    create(ns, "history", &compaction);
+    await_success(ns, "history");
+    delta
+}
+
+fn assert_snapshot_compaction_runs_in_a_job_that_is_deleted_with_its_task(
+    ns: &Namespace,
+    delta: &Value,
+) {
+    create(
+        ns,
+        "compaction",
+        &json!({ "onDemandSnapshotCompaction": {} }),
+    );
+    let status = await_success(ns, "compaction");
+    let created = &status["result"]["snapshot"];
+    assert!(text(&created["name"]).starts_with("Full-"), "{status:#}");
+    assert!(
+        created["revision"].as_i64().unwrap() >= delta["revision"].as_i64().unwrap(),
+        "{status:#} {delta}"
+    );
+    let name = text(&created["name"]);
+    let file = walk(&ns.bucket("main"), |it| it == name);
+    assert!(file, "{status:#}");
+
+    let jobs = || ns.list("jobs.batch");
+    assert_eq!(jobs().len(), 1, "{:?}", jobs());
+
+    // The finished Job does not block the next task.
+    create(ns, "again", &json!({ "onDemandSnapshotCompaction": {} }));
+    await_success(ns, "again");
+    assert_eq!(jobs().len(), 1, "{:?}", jobs());
+
+    ns.kubectl(&["delete", TASKS, "compaction"]);
+    assert_eq!(jobs().len(), 1, "{:?}", jobs());
+    ns.kubectl(&["delete", TASKS, "again"]);
+    eventually("the Job is deleted with its task", || {
+        jobs().is_empty().then_some(())
+    });
+}
+
+fn assert_scheduled_defragmentation_counts_in_the_sidecars_metrics(ns: &Namespace) {
     let task = eventually("the schedule causes a task", || {
-        put("tick");
         ns.tasks()
             .into_keys()
             .find(|it| it.starts_with("main-scheduled-defrag-"))
     });
-    let status = await_success(&ns, &task);
+    let status = await_success(ns, &task);
     assert!(
         status["result"]["reclaimedBytes"].as_i64() > Some(1 << 20),
         "{status:#}"
     );
+
     let metrics = eventually("the sidecar responds", || {
         get(ns.operator.cluster.pod(ns.name, "main-0"), 8080, "/metrics")
     });
@@ -230,52 +284,6 @@ fn is_healthy(ns: &Namespace) -> i64 {
     );
     let covered = &report["backups"]["coveredRevision"]["known"];
     covered.as_i64().unwrap()
-}
-
-#[test]
-#[ignore = "slow: the garbage collector deletes the compaction Job with its task"]
-fn snapshot_compaction_runs_in_a_job_that_is_deleted_with_its_task() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "compacted");
-    ns.ready("main", &ns.single("main"));
-    let writer = Writer::start(Address::plain(ns.client("main")));
-    create(
-        &ns,
-        "delta",
-        &json!({ "onDemandSnapshot": { "type": "delta" } }),
-    );
-    let delta = await_success(&ns, "delta")["result"]["snapshot"].clone();
-    create(
-        &ns,
-        "compaction",
-        &json!({ "onDemandSnapshotCompaction": {} }),
-    );
-    let status = await_success(&ns, "compaction");
-    let created = &status["result"]["snapshot"];
-    assert!(text(&created["name"]).starts_with("Full-"), "{status:#}");
-    assert!(
-        created["revision"].as_i64().unwrap() >= delta["revision"].as_i64().unwrap(),
-        "{status:#} {delta}"
-    );
-    let name = text(&created["name"]);
-    let file = walk(&ns.bucket("main"), |it| it == name);
-    assert!(file, "{status:#}");
-    let jobs = || ns.list("jobs.batch");
-    assert_eq!(jobs().len(), 1, "{:?}", jobs());
-    // The finished Job does not block the next task.
-    create(&ns, "again", &json!({ "onDemandSnapshotCompaction": {} }));
-    await_success(&ns, "again");
-    assert_eq!(jobs().len(), 1, "{:?}", jobs());
-    ns.kubectl(&["delete", TASKS, "compaction"]);
-    assert_eq!(jobs().len(), 1, "{:?}", jobs());
-    ns.kubectl(&["delete", TASKS, "again"]);
-    eventually("the Job is deleted with its task", || {
-        jobs().is_empty().then_some(())
-    });
-    writer.finish();
 }
 
 #[test]
