@@ -50,7 +50,7 @@ pub(super) fn assert_backups_can_be_queried(ns: &Namespace, shell: &Shell) {
 }
 
 #[test]
-#[ignore = "slow: builds a released version, and starts a pod for each failure"]
+#[ignore = "slow: the kubelet reports a query pod's OOM kill and invalid image, and ends its exec streams"]
 fn queries_work_during_hibernation_and_report_each_failure() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -204,7 +204,7 @@ fn the_guide_recovers_a_cluster_from_its_only_surviving_member() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: sidecars keep etcd from starting on volumes that are older than the store"]
 fn members_whose_volumes_are_older_than_the_store_recover_from_the_backup() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -80,7 +80,7 @@ fn an_etcd_is_recreated_on_the_version_of_its_volumes() {
 }
 
 #[test]
-#[ignore = "slow: replaces three members"]
+#[ignore = "slow: the StatefulSet controller creates PVCs of the new class, and etcd members rejoin on them"]
 fn the_storage_class_is_changed_by_recreating_the_etcd_and_replacing_its_members() {
     let Some(operator) = Operator::shared().filter(|_| has_age()) else {
         return;
@@ -111,7 +111,7 @@ fn the_storage_class_is_changed_by_recreating_the_etcd_and_replacing_its_members
 }
 
 #[test]
-#[ignore = "slow: upgrades and recreates three members"]
+#[ignore = "slow: pods with etcd 3.4 refuse volumes that etcd 3.5 has written"]
 fn objects_from_before_an_upgrade_do_not_start_the_members_on_the_old_version() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -100,7 +100,7 @@ fn a_diverged_leader_is_replaced_and_the_corrupt_alarm_is_cleared() {
 }
 
 #[test]
-#[ignore = "slow: five members, and two grace periods"]
+#[ignore = "slow: etcd admits no learner while a second member is down, and the kubelet kills frozen pods"]
 fn two_dead_members_of_five_are_replaced_although_a_task_is_deleted() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -135,7 +135,7 @@ fn two_dead_members_of_five_are_replaced_although_a_task_is_deleted() {
 }
 
 #[test]
-#[ignore = "slow: an upgrade, and a grace period"]
+#[ignore = "slow: etcd admits a new member into a cluster of mixed versions"]
 fn an_upgrade_completes_after_its_held_member_is_replaced() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -184,7 +184,7 @@ fn an_upgrade_completes_after_its_held_member_is_replaced() {
 }
 
 #[test]
-#[ignore = "slow: starts a node of its own"]
+#[ignore = "slow: RBAC denies the PVC's deletion, so the sidecar discards the diverged data itself"]
 fn a_diverged_member_rejoins_on_its_volume_under_gardeners_role_crds_and_network() {
     let Some(ns) = super::gardener::shoot() else {
         return;

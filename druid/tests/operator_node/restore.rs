@@ -165,7 +165,7 @@ fn assert_undo_lost_nothing(writer: Writer) {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: sidecars check the store and the free space, and etcd restarts after a deleted task"]
 fn bad_input_stops_no_member_and_a_deleted_task_releases_them() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -213,7 +213,7 @@ fn bad_input_stops_no_member_and_a_deleted_task_releases_them() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: etcd restarts on its old data after a file lock has failed the swap of its directory"]
 fn members_restart_after_a_restore_that_failed_with_its_snapshot_stored() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -237,7 +237,7 @@ fn members_restart_after_a_restore_that_failed_with_its_snapshot_stored() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: a sidecar restores through the relay while the operator's packets are dropped"]
 fn single_member_is_restored_through_the_relay_under_gardeners_role_and_crds() {
     let Some(ns) = super::gardener::shoot() else {
         return;
@@ -281,7 +281,7 @@ fn single_member_is_restored_through_the_relay_under_gardeners_role_and_crds() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: the restore includes the last writes of etcd's WAL, and the forked store takes snapshots"]
 fn restoring_the_own_timeline_loses_no_write_and_the_forked_store_supports_an_upgrade() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -104,13 +104,13 @@ fn revert_scale_out(name: &'static str, members: usize, admitted: usize, min_ava
 }
 
 #[test]
-#[ignore = "slow: a variant of scaling"]
+#[ignore = "slow: a quota withholds a PVC, and etcd shrinks from two voters to one"]
 fn a_stalled_scale_out_is_reverted_after_one_of_two_members_has_joined() {
     revert_scale_out("stalls-partly", 1, 2, 2);
 }
 
 #[test]
-#[ignore = "slow: two more scale-outs"]
+#[ignore = "slow: a quota withholds all new PVCs, and the API server accepts the revert"]
 fn a_stalled_scale_out_without_new_members_allows_drains_and_is_reverted() {
     revert_scale_out("stalls-one", 1, 1, 0);
     revert_scale_out("stalls-three", 3, 3, 2);

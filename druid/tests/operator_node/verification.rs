@@ -144,7 +144,7 @@ fn scheduled_test_finds_and_heals_an_altered_delta_and_the_rpo_follows_the_store
 }
 
 #[test]
-#[ignore = "slow: needs a node of its own"]
+#[ignore = "slow: a sidecar runs restore tests through the relay while the operator's packets are dropped"]
 fn restore_tests_work_under_gardeners_role_crds_and_network() {
     let Some(ns) = shoot() else {
         return;

@@ -74,7 +74,7 @@ impl Drop for Dead<'_> {
 }
 
 #[test]
-#[ignore = "slow: two recoveries, and the garbage collection of a pod"]
+#[ignore = "slow: a pod stays Terminating without its kubelet, until Kubernetes collects it with its Node"]
 fn a_pod_on_an_unresponsive_node_fails_recovery_until_the_node_is_deleted() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -80,7 +80,7 @@ fn run_printed_remedy(ns: &Namespace, shell: &Shell) {
 }
 
 #[test]
-#[ignore = "slow: deletes a namespace three times"]
+#[ignore = "slow: Kubernetes deletes the namespace and rebinds its PVs, and etcd starts on them or the backup"]
 fn a_namespace_returns_from_an_export_with_and_without_pvcs_and_from_the_recovery_key() {
     let Some(operator) = Operator::shared().filter(|_| has_age()) else {
         return;

@@ -27,7 +27,7 @@ const STEPS: [&str; 7] = [
 ];
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: sidecars compare a lagging WAL with the store while the operator is killed at each step"]
 fn recovery_prefers_the_backup_to_a_lagging_survivor_despite_operator_crashes() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -44,7 +44,7 @@ fn await_deletion(ns: &Namespace, etcd: &str) {
 }
 
 #[test]
-#[ignore = "slow: a variant of the move"]
+#[ignore = "slow: the garbage collector prunes a target, whose etcd returns from its PVC and then leaves"]
 fn pruned_target_leaves_first_and_an_abandoned_target_returns_from_its_volumes() {
     joined("move-pruned", [1, 1], |ns, _| {
         let (writer, before) = (writer(ns, "main"), ns.pods("main"));
@@ -88,7 +88,7 @@ fn pruned_target_leaves_first_and_an_abandoned_target_returns_from_its_volumes()
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: the garbage collector prunes a source, whose etcd serves until the move ends"]
 fn pruned_source_waits_for_the_end_of_the_move_and_stays_retired_if_recreated() {
     joined("move-source-pruned", [1, 1], |ns, shell| {
         let (writer, spec) = (writer(ns, "next"), ns.etcd("main")["spec"].take());
@@ -113,7 +113,7 @@ fn pruned_source_waits_for_the_end_of_the_move_and_stays_retired_if_recreated() 
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: a source's only member rejoins etcd on an empty volume instead of bootstrapping"]
 fn single_source_that_lost_its_volume_takes_the_cluster_back() {
     joined("move-volume", [1, 3], |ns, shell| {
         let writer = writer(ns, "next");
@@ -133,7 +133,7 @@ fn single_source_that_lost_its_volume_takes_the_cluster_back() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: etcd removes the target's member while a source member is frozen"]
 fn move_rolls_back_although_a_source_member_is_dead() {
     joined("move-dead-source", [3, 1], |ns, shell| {
         let writer = writer(ns, "main");
@@ -146,7 +146,7 @@ fn move_rolls_back_although_a_source_member_is_dead() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: etcd removes the source's member while a target member is frozen"]
 fn move_finishes_without_the_plugin_although_a_target_member_is_dead() {
     joined("move-dead-target", [1, 3], |ns, shell| {
         let writer = writer(ns, "next");
@@ -172,7 +172,7 @@ fn move_finishes_without_the_plugin_although_a_target_member_is_dead() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: a retired etcd returns from its PVC, and Kubernetes deletes the namespace of a move"]
 fn wrong_retirement_is_undone_and_namespace_deletion_does_not_wait_for_a_move() {
     joined("move-undone", [1, 1], |ns, shell| {
         let (writer, spec) = (writer(ns, "main"), ns.etcd("main")["spec"].take());
@@ -212,7 +212,7 @@ fn wrong_retirement_is_undone_and_namespace_deletion_does_not_wait_for_a_move() 
 }
 
 #[test]
-#[ignore = "slow: a variant of the move"]
+#[ignore = "slow: a new source member joins an etcd cluster that includes the target's member"]
 fn a_dead_source_member_is_replaced_during_the_move() {
     joined("move-replace", [3, 1], |ns, shell| {
         let writer = writer(ns, "next");

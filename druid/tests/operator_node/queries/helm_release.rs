@@ -27,7 +27,7 @@ const DATABASE_BYTES: u64 = 256 << 20;
 const WORKLOAD_KUBECTL: &str = "kubectl --kubeconfig workload.kubeconfig";
 
 #[test]
-#[ignore = "slow: writes 256 MiB, and runs a second control plane"]
+#[ignore = "slow: Helm upgrades a release that a query pod has read from encrypted backups in S3"]
 fn deleted_release_returns_with_two_commands_and_can_be_upgraded() {
     if !has_age() {
         return;

@@ -24,7 +24,7 @@ fn await_database_commit(database: &Path) {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: etcd's database is ahead of its WAL, as after a power loss"]
 fn recovery_beside_a_database_ahead_of_its_wal_loses_no_write() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: sidecars find the damaged delta snapshot and the broken disk"]
 fn allow_data_loss_restores_the_intact_snapshots_on_the_working_disks() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -31,7 +31,7 @@ fn damage(directory: &Path) {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: two etcd survivors with TLS restart after a deleted task, and one seeds five members"]
 fn two_of_five_recover_without_a_backup_if_data_loss_is_allowed_even_after_a_deleted_task() {
     let Some(operator) = Operator::shared() else {
         return;

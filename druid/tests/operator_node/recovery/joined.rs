@@ -24,7 +24,7 @@ fn lose_the_source(ns: &Namespace, shell: &Shell, members: &[&str]) -> Writer {
 }
 
 #[test]
-#[ignore = "slow: a move and a recovery"]
+#[ignore = "slow: etcd restarts from the target's WAL, and the source's member rejoins it"]
 fn lost_source_is_recovered_from_the_target_and_the_move_rolls_back() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -43,7 +43,7 @@ fn lost_source_is_recovered_from_the_target_and_the_move_rolls_back() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: six etcd members of two Etcds restart from the target's WAL, and then from its store"]
 fn targets_members_and_then_its_backup_recover_the_cluster_and_the_move_finishes() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -71,7 +71,7 @@ fn targets_members_and_then_its_backup_recover_the_cluster_and_the_move_finishes
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
+#[ignore = "slow: etcd restarts alone from a WAL that lists the member of a deleted Etcd"]
 fn source_recovers_alone_only_after_its_target_is_abandoned() {
     let Some(operator) = Operator::shared() else {
         return;

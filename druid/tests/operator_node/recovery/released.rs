@@ -42,7 +42,7 @@ fn lose_quorum(ns: &Namespace) {
 }
 
 #[test]
-#[ignore = "slow: builds a released version"]
+#[ignore = "slow: a released sidecar follows this operator's recovery instructions"]
 fn released_sidecars_recover_with_every_acknowledged_write() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -64,7 +64,7 @@ fn released_sidecars_recover_with_every_acknowledged_write() {
 }
 
 #[test]
-#[ignore = "slow: builds a released version"]
+#[ignore = "slow: a released sidecar reports an empty store in its own words, without an error code"]
 fn empty_store_is_recognized_from_the_text_of_a_released_sidecar() {
     let Some(operator) = Operator::shared() else {
         return;
