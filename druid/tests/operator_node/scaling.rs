@@ -65,15 +65,25 @@ fn scaling_from_five_to_three_to_one_to_three_loses_no_write() {
     writer.finish();
 }
 
-/// Scales out while a quota admits only `admitted` members, and waits until these serve and the scale-out has stalled.
-fn stall(ns: &Namespace, replicas: usize, admitted: usize) {
-    let limit = format!("--hard=persistentvolumeclaims={admitted}");
-    ns.kubectl(&["create", "quota", "volumes", &limit]);
+/// Limits the number of PVCs in the namespace, and waits until the limit is enforced.
+fn limit_volumes(ns: &Namespace, limit: usize) {
+    let hard = json!({ "persistentvolumeclaims": limit.to_string() });
+    ns.operator.cluster.apply(&[json!({
+        "apiVersion": "v1", "kind": "ResourceQuota",
+        "metadata": { "name": "volumes", "namespace": ns.name },
+        "spec": { "hard": hard },
+    })]);
     ns.until("main", "has an enforced quota", |_| {
-        let quota = ns.list("resourcequotas").pop()?;
-        quota["status"]["used"].is_object().then_some(())
+        let status = ns.list("resourcequotas").pop()?["status"].take();
+        (status["hard"] == hard && status["used"].is_object()).then_some(())
     });
-    ns.patch("main", &json!({ "spec": { "replicas": replicas } }));
+}
+
+/// Scales out to three while a quota admits only `admitted` members, and waits until these serve and the scale-out has
+/// stalled.
+fn stall_scale_out(ns: &Namespace, admitted: usize) {
+    limit_volumes(ns, admitted);
+    ns.patch("main", &json!({ "spec": { "replicas": 3 } }));
     ns.until("main", "has stalled", |it| {
         let mut conditions = it["status"]["conditions"].as_array()?.iter();
         let is_stalled = conditions.any(|it| it["reason"] == "ScaleOutStalled");
@@ -81,37 +91,32 @@ fn stall(ns: &Namespace, replicas: usize, admitted: usize) {
     });
 }
 
-/// Stalls a scale-out by two members under write load, and reverts it.
-fn revert_scale_out(name: &'static str, members: usize, admitted: usize, min_available: usize) {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, name);
-    let mut spec = ns.spec("main");
-    spec["replicas"] = json!(members);
-    ns.ready("main", &spec);
-    let writer = Writer::start(Address::plain(ns.client("main")));
-    stall(&ns, members + 2, admitted);
+fn await_budget(ns: &Namespace, min_available: usize) {
     ns.until("main", "has a budget for its voters", |_| {
         let budget = ns.list("poddisruptionbudgets").pop()?;
         (budget["spec"]["minAvailable"] == min_available).then_some(())
     });
-    scale(&ns, members);
-    ns.await_ready("main");
-    writer.await_more();
+}
+
+#[test]
+#[ignore = "slow: a quota withholds PVCs, the CRD admits the revert, and etcd shrinks from two voters to one"]
+fn a_stalled_scale_out_is_reverted_before_and_after_a_member_has_joined() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "stalls");
+    ns.ready("main", &ns.single("main"));
+    let writer = Writer::start(Address::plain(ns.client("main")));
+
+    // A single voter has no quorum to protect, so it may be drained. Two voters need each other.
+    for (admitted, min_available) in [(1, 0), (2, 2)] {
+        stall_scale_out(&ns, admitted);
+        await_budget(&ns, min_available);
+
+        scale(&ns, 1);
+        ns.await_ready("main");
+        writer.await_more();
+    }
     writer.finish();
-}
-
-#[test]
-#[ignore = "slow: a quota withholds a PVC, and etcd shrinks from two voters to one"]
-fn a_stalled_scale_out_is_reverted_after_one_of_two_members_has_joined() {
-    revert_scale_out("stalls-partly", 1, 2, 2);
-}
-
-#[test]
-#[ignore = "slow: a quota withholds all new PVCs, and the API server accepts the revert"]
-fn a_stalled_scale_out_without_new_members_allows_drains_and_is_reverted() {
-    revert_scale_out("stalls-one", 1, 1, 0);
-    revert_scale_out("stalls-three", 3, 3, 2);
 }

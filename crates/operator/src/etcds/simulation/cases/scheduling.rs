@@ -33,6 +33,20 @@ impl Simulation {
 }
 
 #[test]
+fn a_stalled_scale_out_without_new_members_allows_drains_and_is_reverted() {
+    case(true, async |it| {
+        let members = it.members("a").1;
+        it.stall_scale_out(3).await;
+        let budget = it.get("poddisruptionbudgets", "a");
+        assert_eq!(budget["spec"]["minAvailable"], 2);
+
+        it.scale(0, 3);
+        it.assert_reverted().await;
+        assert_eq!(it.members("a").1, members);
+    });
+}
+
+#[test]
 fn displaced_members_get_their_nodes_back_and_the_scale_out_continues() {
     case(true, async |it| {
         it.stall_scale_out(3).await;
