@@ -4,6 +4,7 @@ mod ahead_of_wal;
 mod damaged;
 mod five;
 mod joined;
+mod old_volumes;
 #[path = "../../../crates/operator/src/etcds/simulation/outage.rs"]
 mod outage;
 mod released;
@@ -19,6 +20,7 @@ use crate::operator_node::tasks::{await_success, create, create_with, task};
 use test_support::docs::blocks;
 use test_support::operator::etcd::{self, Address, Tls};
 use test_support::operator::namespace::{Namespace, text};
+use test_support::operator::writer::Writer;
 use test_support::operator::{Operator, eventually};
 use test_support::wait::poll;
 
@@ -204,39 +206,17 @@ fn the_guide_recovers_a_cluster_from_its_only_surviving_member() {
 }
 
 #[test]
-#[ignore = "slow: sidecars keep etcd from starting on volumes that are older than the store"]
-fn members_whose_volumes_are_older_than_the_store_recover_from_the_backup() {
+#[ignore = "slow: sidecars judge etcd's files: a short WAL, old volumes, a broken disk and a damaged delta"]
+fn a_cluster_recovers_from_a_power_loss_from_old_volumes_and_from_a_damaged_backup() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
-    let ns = Namespace::new(operator, "old-volumes");
-    let (writer, shell, all) = (backed_up(&ns), Shell::new(&ns), others(""));
-    let on_frozen_volumes = |commands: &str, then| {
-        for pod in &all {
-            ns.signal_etcd(pod, Signal::SIGSTOP);
-        }
-        for pod in &all {
-            shell.run(
-                &format!("cd '{}'; {commands}", volume(&ns, pod).display()),
-                0,
-            );
-        }
-        for pod in &all {
-            ns.signal_etcd(pod, then);
-        }
-    };
-    on_frozen_volumes("cp -a new.etcd earlier", Signal::SIGCONT);
-    writer.await_more();
-    writer.finish();
-    shell.run("kubectl druid snapshot main --delta --wait", 0);
-    let latest = etcd::revision(&Address::plain(ns.client("main"))).unwrap();
-    on_frozen_volumes("mv new.etcd later; mv earlier new.etcd", Signal::SIGKILL);
-    await_loss(&ns);
-    recover(&ns, "recover", &json!({}));
-    let result = &await_success(&ns, "recover")["result"];
-    assert_eq!(result["recoveredWith"], "Backup", "{result:#}");
-    assert!(result["backupVersion"].is_null(), "{result:#}");
-    assert_eq!(result["sourceRevision"], latest, "{result:#}");
-    await_recovered(&ns);
+    let ns = Namespace::new(operator, "damaged");
+    let (writer, shell) = (backed_up(&ns), Shell::new(&ns));
+
+    // Each writer uses the same keys, so only the first one can prove that a recovery has lost no write.
+    ahead_of_wal::recover_with_every_write(&ns, &shell, writer);
+    old_volumes::recover_from_the_backup(&ns, &shell);
+    damaged::recover_the_intact_snapshots_on_the_working_disks(&ns, &shell);
 }

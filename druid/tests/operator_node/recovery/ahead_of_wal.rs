@@ -23,20 +23,11 @@ fn await_database_commit(database: &Path) {
     }
 }
 
-#[test]
-#[ignore = "slow: etcd's database is ahead of its WAL, as after a power loss"]
-fn recovery_beside_a_database_ahead_of_its_wal_loses_no_write() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "ahead-of-wal");
-    let (writer, shell) = (backed_up(&ns), Shell::new(&ns));
-
+pub(super) fn recover_with_every_write(ns: &Namespace, shell: &Shell, writer: Writer) {
     // A tie between the followers would go to the first name.
-    let leader = leader(&ns);
+    let leader = leader(ns);
     let [refused, survivor] = others(&leader).try_into().unwrap();
-    let directory = volume(&ns, refused);
+    let directory = volume(ns, refused);
     let on_volume = |commands| shell.run(&format!("cd '{}'; {commands}", directory.display()), 0);
 
     // Putting back an earlier WAL leaves the same state as a power loss during a WAL sync, on any etcd version.
@@ -54,18 +45,18 @@ fn recovery_beside_a_database_ahead_of_its_wal_loses_no_write() {
 
     // After a real power loss, the other members have committed the missing entries without this follower.
     writer.await_more();
-    destroy(&ns, &[&leader]);
+    destroy(ns, &[&leader]);
     ns.signal_etcd(refused, Signal::SIGKILL);
     ns.until("main", "names the power loss", |etcd| {
         let conditions = etcd["status"]["conditions"].to_string();
         conditions.contains("a power loss").then_some(())
     });
-    await_loss(&ns);
+    await_loss(ns);
 
-    recover(&ns, "recover", &json!({}));
-    let result = &await_success(&ns, "recover")["result"];
+    recover(ns, "from-member", &json!({}));
+    let result = &await_success(ns, "from-member")["result"];
     assert_eq!(result["recoveredFrom"], survivor, "{result:#}");
     assert_eq!(result["recoveredWith"], "Member", "{result:#}");
-    await_recovered(&ns);
+    await_recovered(ns);
     writer.finish();
 }

@@ -1,7 +1,5 @@
 //! Recovery while a move has joined two Etcds.
 
-use test_support::operator::writer::Writer;
-
 use super::*;
 
 fn join(shell: &Shell) {

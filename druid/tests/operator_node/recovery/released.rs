@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use test_support::operator::writer::Writer;
 use test_support::operator::{OLD, namespace::condition};
 use test_support::released;
 
