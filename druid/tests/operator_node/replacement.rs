@@ -3,8 +3,9 @@
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::docs::Shell;
+use super::docs::{Shell, backed_up};
 use super::recovery::{await_end, leader, others, volume};
+use super::restore::restore_the_own_timeline;
 use super::tasks::{await_success, create, task};
 use test_support::docs::blocks;
 use test_support::etcd::alter_database;
@@ -135,15 +136,17 @@ fn two_dead_members_of_five_are_replaced_although_a_task_is_deleted() {
 }
 
 #[test]
-#[ignore = "slow: etcd admits a new member into a cluster of mixed versions"]
-fn an_upgrade_completes_after_its_held_member_is_replaced() {
+#[ignore = "slow: a restored etcd cluster is upgraded, and admits a new member while its versions are mixed"]
+fn an_upgrade_after_a_restore_completes_although_its_held_member_is_replaced() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "replace-held");
-    ns.ready("main", &ns.spec("main"));
-    let writer = Writer::start(Address::plain(ns.client("main")));
+    let writer = backed_up(&ns);
+    // The upgrade then takes its snapshots into a forked store.
+    restore_the_own_timeline(&ns, &Shell::new(&ns));
+
     let hold = |hold: bool| {
         ns.patch(
             "main",

@@ -21,9 +21,9 @@ use super::docs::{Shell, backed_up};
 use super::recovery::{await_end, await_recovered, volume};
 use super::tasks::{await_success, create, create_with, task};
 use test_support::operator::etcd::{self, Address};
-use test_support::operator::namespace::{Namespace, TASKS, enabled, text};
+use test_support::operator::namespace::{Namespace, TASKS, text};
 use test_support::operator::writer::Writer;
-use test_support::operator::{NEW, Operator, eventually};
+use test_support::operator::{Operator, eventually};
 use test_support::workdir::files;
 
 fn restore(ns: &Namespace, name: &str, config: &Value) {
@@ -280,22 +280,12 @@ fn single_member_is_restored_through_the_relay_under_gardeners_role_and_crds() {
     assert_undo_lost_nothing(writer);
 }
 
-#[test]
-#[ignore = "slow: the restore includes the last writes of etcd's WAL, and the forked store takes snapshots"]
-fn restoring_the_own_timeline_loses_no_write_and_the_forked_store_supports_an_upgrade() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "restore-upgrade");
-    let (writer, shell) = (backed_up(&ns), Shell::new(&ns));
+/// Restores the latest revision, which forks the backup store and must lose no write.
+pub(super) fn restore_the_own_timeline(ns: &Namespace, shell: &Shell) {
     shell.run(
         "kubectl druid restore main --timeline 1 --confirm --wait",
         0,
     );
-    await_recovered(&ns);
+    await_recovered(ns);
     shell.run("kubectl druid restore-plan main", 0);
-    ns.patch("main", &enabled(true));
-    ns.await_release("main", NEW);
-    writer.finish();
 }
