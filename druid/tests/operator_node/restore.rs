@@ -165,17 +165,28 @@ fn assert_undo_lost_nothing(writer: Writer) {
 }
 
 #[test]
-#[ignore = "slow: sidecars check the store and the free space, and etcd restarts after a deleted task"]
-fn bad_input_stops_no_member_and_a_deleted_task_releases_them() {
+#[ignore = "slow: sidecars check the store and the volume, and etcd restarts on its old data after a failure"]
+fn rejected_deleted_and_failed_restores_lose_no_write() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
-    let ns = Namespace::new(operator, "restore-refused");
-    let (writer, shell, pods) = (backed_up(&ns), Shell::new(&ns), ns.pods("main"));
+    let ns = Namespace::new(operator, "restore-fails");
+    let writer = backed_up(&ns);
+
+    assert_bad_input_stops_no_member(&ns, &Shell::new(&ns));
+    assert_deleted_task_releases_the_members(&ns);
+    writer.await_more();
+    assert_members_restart_after_a_failure_with_a_stored_snapshot(&ns);
+    writer.finish();
+}
+
+fn assert_bad_input_stops_no_member(ns: &Namespace, shell: &Shell) {
+    let pods = ns.pods("main");
     shell.run("kubectl druid restore main --to-revision 2", 1);
-    create(&ns, "unconfirmed", &json!({ "restore": { "revision": 2 } }));
-    await_end(&ns, "unconfirmed", "Rejected", "ERR_UNSUPPORTED_CONFIG");
+    create(ns, "unconfirmed", &json!({ "restore": { "revision": 2 } }));
+    await_end(ns, "unconfirmed", "Rejected", "ERR_UNSUPPORTED_CONFIG");
+
     for (name, config, cause) in [
         (
             "future",
@@ -186,54 +197,48 @@ fn bad_input_stops_no_member_and_a_deleted_task_releases_them() {
         ("revision", json!({ "revision": 99_999_999 }), "99999999"),
         ("timeline", json!({ "timeline": "7" }), "timeline 7"),
     ] {
-        restore(&ns, name, &config);
-        let message = await_end(&ns, name, "Rejected", "ERR_RESTORE_REFUSED");
+        restore(ns, name, &config);
+        let message = await_end(ns, name, "Rejected", "ERR_RESTORE_REFUSED");
         println!("{message}");
         assert!(message.contains(cause));
     }
+
     // A sparse file makes one member's WAL larger than any free space.
     let large =
-        tempfile::NamedTempFile::new_in(volume(&ns, "main-2").join("new.etcd/member/wal")).unwrap();
+        tempfile::NamedTempFile::new_in(volume(ns, "main-2").join("new.etcd/member/wal")).unwrap();
     large.as_file().set_len(1 << 43).unwrap();
-    restore(&ns, "volume", &json!({ "revision": 2 }));
-    let message = await_end(&ns, "volume", "Rejected", "ERR_RESTORE_REFUSED");
+    restore(ns, "volume", &json!({ "revision": 2 }));
+    let message = await_end(ns, "volume", "Rejected", "ERR_RESTORE_REFUSED");
     assert!(message.contains("main-2: the restore needs"), "{message}");
     drop(large);
     assert_eq!(ns.pods("main"), pods);
+}
 
-    restore(&ns, "deleted", &json!({ "revision": 2 }));
+fn assert_deleted_task_releases_the_members(ns: &Namespace) {
+    restore(ns, "deleted", &json!({ "revision": 2 }));
     eventually("the members are stopping", || {
         ns.member_pods()
             .into_iter()
             .find(|it| !it["metadata"]["deletionTimestamp"].is_null())
     });
     ns.kubectl(&["delete", TASKS, "deleted", "--timeout=180s"]);
-    await_recovered(&ns);
-    writer.finish();
+    await_recovered(ns);
 }
 
-#[test]
-#[ignore = "slow: etcd restarts on its old data after a file lock has failed the swap of its directory"]
-fn members_restart_after_a_restore_that_failed_with_its_snapshot_stored() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "restore-fails");
-    let writer = backed_up(&ns);
-    restore(&ns, "locked", &json!({ "timeline": "1" }));
+fn assert_members_restart_after_a_failure_with_a_stored_snapshot(ns: &Namespace) {
+    restore(ns, "locked", &json!({ "timeline": "1" }));
     // A shared lock, which is granted when etcd stops, fails only the last step: the swap of the data directory.
     let locks = ["main-0", "main-1", "main-2"].map(|pod| {
-        let database = File::open(volume(&ns, pod).join("new.etcd/member/snap/db")).unwrap();
+        let database = File::open(volume(ns, pod).join("new.etcd/member/snap/db")).unwrap();
         eventually("etcd stops", || database.try_lock_shared().ok());
         database
     });
-    await_end(&ns, "locked", "Failed", "ERR_RESTORE");
+    await_end(ns, "locked", "Failed", "ERR_RESTORE");
     let is_bumped = |it: &PathBuf| it.to_string_lossy().contains("Full-00000000-1000");
     assert!(files(&ns.bucket("main")).keys().any(is_bumped));
+
     drop(locks);
-    await_recovered(&ns);
-    writer.finish();
+    await_recovered(ns);
 }
 
 #[test]
