@@ -9,6 +9,7 @@ mod edits;
 mod encryption;
 mod evictions;
 mod gardener;
+mod gardener_tasks;
 mod gate;
 mod in_place;
 mod large;

@@ -186,22 +186,18 @@ fn an_upgrade_after_a_restore_completes_although_its_held_member_is_replaced() {
     writer.finish();
 }
 
-#[test]
-#[ignore = "slow: RBAC denies the PVC's deletion, so the sidecar discards the diverged data itself"]
-fn a_diverged_member_rejoins_on_its_volume_under_gardeners_role_crds_and_network() {
-    let Some(ns) = super::gardener::shoot() else {
-        return;
-    };
+/// Requires Gardener's role, which may not delete PVCs.
+pub(super) fn replace_a_diverged_member_on_its_volume(ns: &Namespace) {
     let mut spec = ns.spec("main");
     spec.as_object_mut().unwrap().remove("upgrade");
     ns.ready("main", &spec);
-    corrupt(&ns, "main-1");
+    corrupt(ns, "main-1");
     let writer = Writer::start(Address::plain(ns.client("main")));
-    etcd::raise_corrupt(&address(&ns, "main-1")).unwrap();
-    Shell::new(&ns).run(
+    etcd::raise_corrupt(&address(ns, "main-1")).unwrap();
+    Shell::new(ns).run(
         "kubectl druid replace main main-1 --wait --timeout 3m | grep 'PVC was kept'",
         0,
     );
-    assert_eq!(marker(&ns, "main-1"), VALUE);
+    assert_eq!(marker(ns, "main-1"), VALUE);
     writer.finish();
 }

@@ -241,18 +241,14 @@ fn assert_members_restart_after_a_failure_with_a_stored_snapshot(ns: &Namespace)
     await_recovered(ns);
 }
 
-#[test]
-#[ignore = "slow: a sidecar restores through the relay while the operator's packets are dropped"]
-fn single_member_is_restored_through_the_relay_under_gardeners_role_and_crds() {
-    let Some(ns) = super::gardener::shoot() else {
-        return;
-    };
+/// Requires Gardener's conditions, and kills the operator.
+pub(super) fn restore_a_single_member_through_the_relay(ns: &Namespace) {
     let mut spec = ns.single("main");
     spec.as_object_mut().unwrap().remove("upgrade");
     // The operator reaches only the default port.
     spec["backup"]["port"] = json!(8081);
     ns.ready("main", &spec);
-    let (address, shell) = (Address::plain(ns.client("main")), Shell::new(&ns));
+    let (address, shell) = (Address::plain(ns.client("main")), Shell::new(ns));
     let writer = Writer::start(address.clone());
     let mistakes = || {
         let read =
@@ -274,13 +270,13 @@ fn single_member_is_restored_through_the_relay_under_gardeners_role_and_crds() {
         .find(|it| it.contains("restore"))
         .unwrap();
     eventually("the member is stopping", || {
-        let step = text(&task(&ns, &name)["status"]["lastOperation"]["description"]);
+        let step = text(&task(ns, &name)["status"]["lastOperation"]["description"]);
         step.starts_with("Waiting for").then_some(())
     });
     ns.operator.kill();
-    await_success(&ns, &name);
+    await_success(ns, &name);
     assert_eq!(mistakes(), 0);
-    shell.run(&result(&ns).undo.unwrap(), 0);
+    shell.run(&result(ns).undo.unwrap(), 0);
     assert_eq!(mistakes(), 1);
     assert_undo_lost_nothing(writer);
 }

@@ -10,7 +10,6 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::docs::Shell;
-use super::gardener::shoot;
 use super::tasks::task;
 use test_support::docs::blocks;
 use test_support::operator::etcd::{self, Address};
@@ -143,18 +142,14 @@ fn scheduled_test_finds_and_heals_an_altered_delta_and_the_rpo_follows_the_store
     assert_eq!(result["verification"]["method"], "HashKV");
 }
 
-#[test]
-#[ignore = "slow: a sidecar runs restore tests through the relay while the operator's packets are dropped"]
-fn restore_tests_work_under_gardeners_role_crds_and_network() {
-    let Some(ns) = shoot() else {
-        return;
-    };
+/// Requires Gardener's conditions, under which an annotation holds the schedule.
+pub(super) fn heal_an_altered_delta_through_the_relay(ns: &Namespace) {
     let mut spec = ns.spec("main");
     spec.as_object_mut().unwrap().remove("upgrade");
     // The operator cannot reach this port, so it relays its requests.
     spec["backup"]["port"] = json!(8081);
-    start(&ns, spec);
-    Shell::new(&ns).run("kubectl druid verify main --wait", 0);
+    start(ns, spec);
+    Shell::new(ns).run("kubectl druid verify main --wait", 0);
     let schedule = |schedule: &str| {
         let annotations = json!({ "druid.gardener.cloud/verification-schedule": schedule });
         ns.patch(
@@ -162,7 +157,7 @@ fn restore_tests_work_under_gardeners_role_crds_and_network() {
             &json!({ "metadata": { "annotations": annotations } }),
         );
     };
-    altered_delta_is_found_and_healed(&ns, schedule);
+    altered_delta_is_found_and_healed(ns, schedule);
     schedule("0 0 1 1 *");
     eventually("the tests have finished", || {
         ns.tasks()
