@@ -13,6 +13,14 @@ use crate::encryption::has_age;
 
 /// Starts the next version, and returns the spec.
 pub(super) fn start(ns: &Namespace, shell: &Shell) -> Value {
+    let mut spec = encrypted_spec(ns, shell);
+    spec["upgrade"] = json!({ "enabled": true });
+    ns.ready("main", &spec);
+    spec
+}
+
+/// Creates the backup keys, and returns a spec for the old version with managed TLS and encrypted backups.
+fn encrypted_spec(ns: &Namespace, shell: &Shell) -> Value {
     shell.run("age-keygen -o key.txt && age-keygen -o recovery.txt", 0);
     shell.run("kubectl create secret generic key --from-file=key.txt", 0);
     let recipient = shell.output("age-keygen -y recovery.txt");
@@ -20,8 +28,6 @@ pub(super) fn start(ns: &Namespace, shell: &Shell) -> Value {
     spec["tls"] = json!({ "managed": true });
     spec["backup"]["encryption"] =
         json!({ "secretRef": { "name": "key" }, "recipients": [recipient.trim()] });
-    spec["upgrade"] = json!({ "enabled": true });
-    ns.ready("main", &spec);
     spec
 }
 
@@ -80,25 +86,42 @@ fn an_etcd_is_recreated_on_the_version_of_its_volumes() {
 }
 
 #[test]
-#[ignore = "slow: the StatefulSet controller creates PVCs of the new class, and etcd members rejoin on them"]
-fn the_storage_class_is_changed_by_recreating_the_etcd_and_replacing_its_members() {
+#[ignore = "slow: pods with etcd 3.4 refuse volumes of 3.5, and members rejoin on PVCs of a new StorageClass"]
+fn a_recreated_etcd_keeps_its_version_despite_old_objects_and_changes_its_storage_class() {
     let Some(operator) = Operator::shared().filter(|_| has_age()) else {
         return;
     };
     let _shared = Operator::share();
-    let ns = Namespace::new(operator, "storage-class");
+    let ns = Namespace::new(operator, "recreated-twice");
     let shell = Shell::new(&ns);
-    let mut spec = start(&ns, &shell);
-    check_and_write(&ns, &shell, 1);
+    let mut spec = encrypted_spec(&ns, &shell);
+    ns.ready("main", &spec);
     let certificate = credentials(&ns, "main-client-tls");
-    let class = ns.kubectl(&["get", "storageclass", "host-path", "-o", "json"]);
-    let mut class: Value = serde_json::from_str(&class).unwrap();
-    class["metadata"] = json!({ "name": "faster" });
-    ns.operator.cluster.apply(&[class]);
+    assert_eq!(
+        ns.versions("main", Some(&certificate)),
+        [OLD.to_owned()].into()
+    );
+    let old_objects = back_up_objects(&ns);
+
+    ns.patch("main", &enabled(true));
+    ns.await_release("main", NEW);
+    check_and_write(&ns, &shell, 1);
+
+    // The pause withholds the rollback that the old spec requests.
+    spec["upgrade"]["paused"] = json!(true);
+    assert_old_objects_start_no_member(&ns, &old_objects, &spec);
 
     ns.kubectl(&["delete", "etcd", "main"]);
+    create_storage_class(&ns, "faster");
     spec["storageClass"] = json!("faster");
     ns.ready("main", &spec);
+    assert_eq!(
+        ns.versions("main", Some(&certificate)),
+        [NEW.to_owned()].into()
+    );
+
+    let upgraded = json!({ "enabled": true, "paused": false });
+    ns.patch("main", &json!({ "spec": { "upgrade": upgraded } }));
     let writer = Writer::start(address(&ns, certificate));
     shell.run(
         "for n in 0 1 2; do kubectl druid replace main main-$n --wait; done",
@@ -110,41 +133,28 @@ fn the_storage_class_is_changed_by_recreating_the_etcd_and_replacing_its_members
     assert_eq!(classes, "faster faster faster");
 }
 
-#[test]
-#[ignore = "slow: pods with etcd 3.4 refuse volumes that etcd 3.5 has written"]
-fn objects_from_before_an_upgrade_do_not_start_the_members_on_the_old_version() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "restored-objects");
-    let mut spec = ns.spec("main");
-    spec["upgrade"] = json!({ "enabled": false });
-    ns.ready("main", &spec);
-    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
-    let backup = back_up_objects(&ns);
-
-    ns.patch("main", &enabled(true));
-    ns.await_release("main", NEW);
+/// Recreates the Etcd together with its objects from before the upgrade.
+fn assert_old_objects_start_no_member(ns: &Namespace, old_objects: &[Value], spec: &Value) {
     ns.kubectl(&["delete", "etcd", "main"]);
     eventually("the pods are gone", || {
         ns.member_pods().is_empty().then_some(())
     });
 
-    // The pause withholds the rollback that the restored spec requests.
-    spec["upgrade"]["paused"] = json!(true);
-    ns.operator.cluster.apply(&backup);
-    ns.create("main", &spec);
+    ns.operator.cluster.apply(old_objects);
+    ns.create("main", spec);
     ns.until("main", "reports the difference", |etcd| {
         let conditions = etcd["status"]["conditions"].to_string();
         let report =
             "main-0, main-1, main-2: the volume has data of etcd 3.5, but the pod has etcd 3.4";
         conditions.contains(report).then_some(())
     });
+}
 
-    ns.kubectl(&["delete", "etcd", "main"]);
-    ns.ready("main", &spec);
-    assert_eq!(ns.versions("main", None), [NEW.to_owned()].into());
+fn create_storage_class(ns: &Namespace, name: &str) {
+    let class = ns.kubectl(&["get", "storageclass", "host-path", "-o", "json"]);
+    let mut class: Value = serde_json::from_str(&class).unwrap();
+    class["metadata"] = json!({ "name": name });
+    ns.operator.cluster.apply(&[class]);
 }
 
 /// Returns the Etcd's objects without their UIDs, owners and status, as Velero restores them.
