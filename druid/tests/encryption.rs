@@ -10,7 +10,7 @@ use scenarios::rehearsal::rehearse;
 use serde_json::Value;
 use test_support::docs::{example, run_in};
 use test_support::etcd::{Release, free_ports};
-use test_support::snapshotter::{Live, assert_same, restored_by};
+use test_support::snapshotter::{Live, assert_same, restored_by, without_hourly_snapshots};
 use test_support::wait::until;
 use test_support::workdir::{druid, files, json, refused, stderr, stdout, succeed};
 use testbed::debian::{self, NoProgram};
@@ -73,10 +73,8 @@ impl Fixture {
     }
 
     fn snapshot(&self, flags: &str) -> Command {
-        self.druid(&format!(
-            "snapshot store --endpoints {} {flags}",
-            self.0.url()
-        ))
+        let line = format!("snapshot store --endpoints {} {flags}", self.0.url());
+        without_hourly_snapshots(self.druid(&line))
     }
 
     /// Writes to etcd and takes a snapshot. Returns the path of the object, and its revision.

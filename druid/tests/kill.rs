@@ -448,7 +448,6 @@ fn garbage_collection_leaves_the_newest_chain_intact() {
         // 1s is "off".
         "--garbage-collection-period=1001ms",
         "--delta-snapshot-period=0s",
-        "--schedule=0 0 1 1 *",
     ];
     let done = || objects(&store) == newest;
     let mut seen = BTreeSet::new();

@@ -8,7 +8,7 @@ use serde_json::Value;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
 use test_support::etcd::{Cluster, Release};
 use test_support::etcd_gateway as gateway;
-use test_support::snapshotter::{assert_same, restored_by};
+use test_support::snapshotter::{assert_same, restored_by, without_hourly_snapshots};
 use test_support::stores::proxy::{Act, Proxy};
 use test_support::stores::{
     AlibabaServer, AzureServer, BUCKET, Ceph, GoogleServer, OpenStack, S3_KEY, S3_SECRET, S3Server,
@@ -263,8 +263,8 @@ impl StoreAccess {
     }
 
     fn once(&self, kind: &str, url: &str) -> Value {
-        let mut command = self.druid(&["snapshot", "--output=json", "--once", kind]);
-        json(&succeed(command.args(["--endpoints", url])))
+        let command = self.druid(&["snapshot", "--output=json", "--once", kind, "-e", url]);
+        json(&succeed(&mut without_hourly_snapshots(command)))
     }
 
     /// Returns the listed snapshot names.
@@ -313,7 +313,8 @@ fn goes_there_and_back(server: &dyn Server, release: Release) {
         let bytes = taken["bytes"].as_u64().unwrap();
         assert!(bytes > parts * (5 << 20), "{taken}");
     }
-    assert_eq!(store.listed().len(), 3);
+    let listed = store.listed();
+    assert_eq!(listed.len(), 3, "{listed:?}");
     let verified = store.verified();
     assert_eq!(verified["restore"]["revision"], last, "{verified}");
 
@@ -374,7 +375,7 @@ fn is_patient(store: &StoreAccess, relay: &Relay) {
 /// Takes one full snapshot more than retention allows and waits for garbage collection. Returns its revision.
 fn collects(store: &StoreAccess, url: &str, log: &Path) -> i64 {
     let last = gateway::put(url, "d", b"last");
-    let mut snapshot = store.druid(&["snapshot", "--endpoints", url]);
+    let mut snapshot = without_hourly_snapshots(store.druid(&["snapshot", "--endpoints", url]));
     snapshot
         .args(["--garbage-collection-period=1100ms", "--max-backups=1"])
         .arg("--garbage-collection-policy=LimitBased")
@@ -476,7 +477,7 @@ fn ceph_stores_a_large_backup_through_both_apis() {
         let store = server.at(&server.address());
         let snapshot = |kind| {
             let verb = ["snapshot", "--output=json", "--once", kind];
-            let mut command = store.druid_below(store.scheme, &verb);
+            let mut command = without_hourly_snapshots(store.druid_below(store.scheme, &verb));
             json(&succeed(command.args(["--endpoints", &node.client_url])))
         };
         assert!(snapshot("full")["bytes"].as_u64().unwrap() > 1 << 30);

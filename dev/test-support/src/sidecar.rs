@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::etcd::{Release, free_ports};
+use crate::snapshotter::without_hourly_snapshots;
 use crate::wait::until;
 
 pub mod backed;
@@ -228,7 +229,7 @@ impl Pod {
         {
             command.arg(format!("--endpoints={}", self.client_url()));
         }
-        self.server = Some(command.spawn().unwrap());
+        self.server = Some(without_hourly_snapshots(command).spawn().unwrap());
     }
 
     pub fn start_etcd(&mut self) {

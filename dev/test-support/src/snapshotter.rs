@@ -50,13 +50,12 @@ impl Live {
         let store = self.workdir.text("store");
         let mut command = druid(&["snapshot", &store, "--endpoints", self.url()]);
         command.args(more);
-        command
+        without_hourly_snapshots(command)
     }
 
     /// Takes one snapshot with `--once`, and asserts that it succeeds.
     pub fn once(&self, kind: &str) {
-        // With the default schedule, a delta after the full hour would become a full snapshot.
-        succeed(&mut self.snapshot(&["--once", kind, "--schedule=0 0 1 1 *"]));
+        succeed(&mut self.snapshot(&["--once", kind]));
     }
 
     /// Starts the snapshotter, and waits until it handles termination signals.
@@ -73,6 +72,21 @@ impl Live {
         });
         running
     }
+}
+
+/// Replaces the default schedule of `druid snapshot` or `druid server`, which adds a full snapshot to each test that runs
+/// across a full hour.
+pub fn without_hourly_snapshots(mut command: Command) -> Command {
+    // `--once full` warns about a schedule.
+    let needs_no_schedule = command.get_args().any(|argument| {
+        let argument = argument.to_string_lossy();
+        argument.starts_with("--schedule") || matches!(&*argument, "full" | "--once=full")
+    });
+
+    if !needs_no_schedule {
+        command.arg("--schedule=0 0 1 1 *");
+    }
+    command
 }
 
 /// Restores a backup store, and starts a member on the result.

@@ -65,7 +65,10 @@ impl Fixture {
     }
 
     fn back_up(&self) {
-        self.shell("druid snapshot store --encryption-key key.txt --endpoints $ETCD --once delta");
+        self.shell(
+            "druid snapshot store --encryption-key key.txt --endpoints $ETCD --once delta \
+             --schedule '0 0 1 1 *'",
+        );
     }
 
     /// Runs a command of the runbook. A query reads the store directly, because this cluster cannot run its pod.
