@@ -6,6 +6,7 @@ mod durations;
 mod group;
 mod outcome;
 mod process_tree;
+mod queue;
 mod run;
 mod shard;
 mod targets;

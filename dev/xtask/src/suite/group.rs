@@ -20,13 +20,13 @@ use super::build::{INTEGRATION, LIB, TestBinary};
 pub(super) const SLOTS: usize = 4;
 
 /// The tests that share one node and one operator.
-const SHARED_NODE: &str = "druid operator_node";
+pub(super) const SHARED_NODE: &str = "druid operator_node";
 
 /// The tests that build and download the object store servers if the cache lacks them.
 pub(super) const INSTALLS_STORES: &str = "druid stores_installed";
 
 /// The tests that each start a cluster with three nodes.
-const ZONES: &str = "scenarios zones";
+pub(super) const ZONES: &str = "scenarios zones";
 
 /// The prefixes of the groups that start a node or create a network namespace.
 const REQUIRE_ROOT: [&str; 7] = [

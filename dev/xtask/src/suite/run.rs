@@ -1,7 +1,6 @@
 //! Runs the test groups concurrently, then retries each failed test once, alone. A group that exceeds its deadline is
 //! killed.
 
-use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::path::PathBuf;
@@ -13,24 +12,10 @@ use xtask::root;
 use xtask::step_times::{self, Step};
 
 use super::durations::TestDurations;
-use super::group::{Group, INSTALLS_STORES, SLOTS};
+use super::group::{Group, SLOTS};
 use super::outcome::{FAILURES, Outcome};
 use super::process_tree;
-
-/// The prefixes of the groups that start first, so that no long group runs alone at the end. A node leaves other
-/// tests little CPU time, so the groups without short deadlines directly follow `operator_node`.
-const START_FIRST: [&str; 10] = [
-    INSTALLS_STORES,
-    "druid operator_node",
-    "operator simulation",
-    "upgrade exhaustive",
-    "backup lib",
-    "rehearse lib",
-    "druid rehearse",
-    "druid providers",
-    "operator lib",
-    "etcd lib",
-];
+use super::queue::Queue;
 
 const SLOWEST_TESTS: usize = 20;
 /// Shorter tests are omitted from the step times.
@@ -58,21 +43,14 @@ pub(super) fn all(groups: Vec<Group>) -> io::Result<Outcome> {
     Ok(total)
 }
 
-fn run_concurrently(mut groups: Vec<Group>) -> io::Result<Vec<Finished>> {
-    // Groups that occupy all slots run last, because the slots have to drain before they start.
-    groups.sort_by_key(|group| {
-        let rank = START_FIRST
-            .iter()
-            .position(|prefix| group.name().starts_with(prefix));
-        (group.slots() == SLOTS, rank.unwrap_or(START_FIRST.len()))
-    });
-    let mut queue = VecDeque::from(groups);
+fn run_concurrently(groups: Vec<Group>) -> io::Result<Vec<Finished>> {
+    let mut queue = Queue::new(groups);
     let mut running = Vec::<Running>::new();
     let (mut finished, mut durations) = (Vec::new(), Vec::new());
     let mut last_progress = Instant::now();
     while !queue.is_empty() || !running.is_empty() {
         let used: usize = running.iter().map(|it| it.group.slots()).sum();
-        if let Some(group) = queue.pop_front_if(|group| used + group.slots() <= SLOTS) {
+        if let Some(group) = queue.take_first_that_fits(SLOTS - used) {
             let threads = group.threads();
             running.push(Running::start(group, threads, "log")?);
         }
