@@ -137,7 +137,8 @@ impl<S: ReadAt> Scanner<S> {
 
     fn finish(mut self) -> Scan {
         if !self.reader.has(bucket::KEY) {
-            self.findings.add(Finding::not_etcd());
+            let has_applied_entries = self.records.applied_index() > 0;
+            self.findings.add(Finding::not_etcd(has_applied_entries));
         }
         self.findings.extend(self.records.check_versions());
         self.findings.extend(self.records.check_member_records());

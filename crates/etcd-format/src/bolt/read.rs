@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use thiserror::Error;
 
 use super::tree::{BranchKey, Element, Page, inline_elements};
-use super::{BoltDamage, FORMAT, HEADER, IS_BUCKET, LEAF, MAGIC, META, fnv1a, u32_at, u64_at};
+use super::{BoltDamage, FORMAT, HEADER, LEAF, MAGIC, META, fnv1a, u32_at, u64_at};
 
 /// Random access to a file or a buffer.
 pub trait ReadAt {
@@ -198,7 +198,7 @@ impl<S: ReadAt> Reader<S> {
     }
 
     /// Returns the first corruption in the pages visited so far that hides no row, and therefore fails no walk: a wrong branch
-    /// key, or a last page that claims to extend past the end.
+    /// key, a bucket that claims to extend past its page, or a last page that claims to extend past the end.
     pub fn tolerated_damage(&self) -> Option<&BoltDamage> {
         self.tolerated_damage.as_ref()
     }
@@ -314,7 +314,15 @@ impl<S: ReadAt> Reader<S> {
 
     fn read_buckets<V>(&mut self) -> Result<Vec<Bucket>, WalkError<S::Error, V>> {
         let mut buckets = Vec::new();
+        let mut overlong = None;
         self.trees(&[self.meta.root], |element| {
+            if element.is_overlong {
+                overlong.get_or_insert(BoltDamage::ElementBounds {
+                    page: element.page,
+                    element: element.number,
+                });
+            }
+
             let body = bucket_body(&element)?;
             buckets.push(Bucket {
                 name: element.key.to_vec(),
@@ -323,6 +331,8 @@ impl<S: ReadAt> Reader<S> {
             });
             Ok(())
         })?;
+
+        self.tolerated_damage = self.tolerated_damage.take().or(overlong);
         Ok(buckets)
     }
 
@@ -408,7 +418,7 @@ impl<S: ReadAt> Reader<S> {
 
 /// Fails for a nested bucket, which etcd never creates.
 fn row_of<'a>(bucket: &'a [u8], element: &Element<'a>) -> Result<Row<'a>, BoltDamage> {
-    if element.flags & IS_BUCKET != 0 {
+    if element.is_bucket() {
         return Err(BoltDamage::NestedBucket {
             page: element.page,
             element: element.number,
@@ -444,7 +454,7 @@ fn filled(buffer: &mut Vec<u8>, length: usize) -> &mut [u8] {
 fn bucket_body(element: &Element<'_>) -> Result<Body, BoltDamage> {
     let Element { page, number, .. } = *element;
     let root = u64_at(element.value, 0);
-    let root = root.filter(|_| element.flags & IS_BUCKET != 0 && element.value.len() >= HEADER);
+    let root = root.filter(|_| element.is_bucket() && element.value.len() >= HEADER);
     match root {
         Some(0) => Ok(Body::Inline {
             page,

@@ -8,7 +8,7 @@
 
 use super::read::{page_size, root_page};
 use super::tree::{Element, Page, inline_elements};
-use super::{BoltDamage, HEADER, IS_BUCKET, LEAF, u32_at, u64_at};
+use super::{BoltDamage, HEADER, LEAF, u32_at, u64_at};
 
 /// Contains both meta pages for the largest page size.
 const HEAD_BYTES: usize = 128 << 10;
@@ -123,7 +123,7 @@ impl<T> RowSearch<T> {
     }
 
     fn examine_element(&mut self, element: &Element<'_>) -> Result<(), BoltDamage> {
-        if element.flags & IS_BUCKET == 0 {
+        if !element.is_bucket() {
             self.examine_row(element);
             return Ok(());
         }

@@ -19,10 +19,19 @@ pub(super) struct Page<'a> {
 pub(super) struct Element<'a> {
     pub(super) page: u64,
     pub(super) number: u16,
-    pub(super) flags: u32,
+    flags: u32,
     pub(super) key: &'a [u8],
+    /// The value ends with the page at the latest.
     pub(super) value: &'a [u8],
     pub(super) value_at: u64,
+    /// Whether the element claims a value that extends past the page.
+    pub(super) is_overlong: bool,
+}
+
+impl Element<'_> {
+    pub(super) fn is_bucket(&self) -> bool {
+        self.flags & IS_BUCKET != 0
+    }
 }
 
 impl<'a> Page<'a> {
@@ -98,8 +107,10 @@ impl<'a> Page<'a> {
     ) -> Result<Option<&'a [u8]>, E> {
         let mut last: Option<&[u8]> = None;
         for number in 0..self.count {
-            let (element, value_length) = self.element(number)?;
-            if element.value.len() < value_length {
+            let element = self.element(number)?;
+
+            // The value of a bucket describes its own end, and bbolt reads no further.
+            if element.is_overlong && !element.is_bucket() {
                 return Err(self.out_of_bounds(number).into());
             }
 
@@ -113,8 +124,7 @@ impl<'a> Page<'a> {
         Ok(last)
     }
 
-    /// Returns a leaf element, whose value ends with the page at the latest, and the value's length according to the element.
-    fn element(&self, number: u16) -> Result<(Element<'a>, usize), BoltDamage> {
+    fn element(&self, number: u16) -> Result<Element<'a>, BoltDamage> {
         let flags = u32_at(self.slice(number, 0, 4)?, 0).unwrap_or(0);
         let position = self.number(number, 4)?;
         let key_length = self.number(number, 8)?;
@@ -123,15 +133,15 @@ impl<'a> Page<'a> {
         let key = self.slice(number, position, key_length)?;
         let value_start = Self::element_at(number) + position + key_length;
         let rest = self.bytes.get(value_start..).unwrap_or_default();
-        let element = Element {
+        Ok(Element {
             page: self.id,
             number,
             flags,
             key,
             value: rest.get(..value_length).unwrap_or(rest),
             value_at: self.at + value_start as u64,
-        };
-        Ok((element, value_length))
+            is_overlong: rest.len() < value_length,
+        })
     }
 
     /// Returns the children of a branch, in key order.
@@ -214,16 +224,15 @@ pub(super) fn inline_elements<'a, E: From<BoltDamage>>(
     let mut is_malformed = leaf.flags != LEAF || bytes.len() < HEADER;
     let mut last_key: &[u8] = &[];
     for number in 0..leaf.count {
-        let Ok((element, value_length)) = leaf.element(number) else {
+        let Ok(element) = leaf.element(number) else {
             is_malformed = true;
             continue;
         };
 
         // bbolt returns no value for a bucket.
-        let is_bucket = element.flags & IS_BUCKET != 0;
-        is_malformed |= is_bucket || element.value.len() < value_length || element.key <= last_key;
+        is_malformed |= element.is_bucket() || element.is_overlong || element.key <= last_key;
         last_key = element.key;
-        if !is_bucket {
+        if !element.is_bucket() {
             visit(element)?;
         }
     }

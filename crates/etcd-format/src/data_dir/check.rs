@@ -19,6 +19,10 @@ pub enum Mismatch {
         /// The index of the `.snap` file that etcd starts from.
         start: u64,
     },
+    /// etcd saves the raft index with each write. Without the index, it applies the entire WAL a second time, and either panics
+    /// or diverges from its cluster.
+    #[error("the database is at revision {revision}, but its raft index is missing")]
+    MissingIndex { revision: Revision },
     /// The database has applied entries that the WAL lacks. etcd would skip any new entries at these indexes.
     ///
     /// etcd 3.6 and later apply committed entries while they sync them, so a power loss can cause this state. etcd could
@@ -45,6 +49,10 @@ pub fn newest_revision(
     let (applied, start, last) = (database.applied, log.start(), log.last_index());
     if applied < start && !received {
         return Err(Mismatch::Behind { applied, start });
+    }
+    if applied == 0 && !database.is_fresh() && !received {
+        let revision = database.revision;
+        return Err(Mismatch::MissingIndex { revision });
     }
     if applied > last {
         return Err(Mismatch::Ahead { applied, last });
@@ -76,6 +84,19 @@ mod tests {
         for expected in ["a power loss", "a rejoin", "a quorum-loss recovery"] {
             assert!(message.contains(expected), "{message}");
         }
+    }
+
+    #[test]
+    fn only_a_database_without_writes_may_lack_its_raft_index() {
+        let whole_log = Tail::new(0, 2, vec![false, true]);
+        assert!(newest_revision(&Database::none(), &whole_log, false).is_ok());
+
+        let written = applied(0);
+        let revision = written.revision;
+        assert_eq!(
+            newest_revision(&written, &whole_log, false).unwrap_err(),
+            Mismatch::MissingIndex { revision }
+        );
     }
 
     #[test]

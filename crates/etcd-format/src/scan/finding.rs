@@ -170,12 +170,16 @@ impl Finding {
         }
     }
 
-    /// etcd creates a missing bucket.
-    pub(super) fn not_etcd() -> Self {
+    /// etcd creates a missing bucket. That counts as a failure if the member has applied entries: it would serve none of its keys.
+    pub(super) fn not_etcd(has_applied_entries: bool) -> Self {
         Self {
             defect: Defect::NotEtcd,
             restore: RestoreImpact::Impossible,
-            fails: Versions::None,
+            fails: if has_applied_entries {
+                Versions::All
+            } else {
+                Versions::None
+            },
             may_fail: Versions::None,
         }
     }

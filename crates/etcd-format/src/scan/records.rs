@@ -54,6 +54,10 @@ impl Records {
         self.database.revision
     }
 
+    pub(super) fn applied_index(&self) -> u64 {
+        self.database.applied
+    }
+
     pub(super) fn summary(self, revision: Revision) -> Database {
         Database {
             revision,

@@ -302,6 +302,37 @@ fn branch_key_is_a_bound_for_its_child_and_for_the_previous_one() {
 }
 
 #[test]
+fn bucket_that_claims_to_extend_past_its_page_hides_no_row() {
+    let intact = Content::with_revisions(2..60)
+        .row("meta", b"consistent_index", &70_u64.to_be_bytes())
+        .file();
+    let root_page = usize::from(u16::from_le_bytes([intact[32], intact[33]]));
+
+    // Bucket `key` has its own pages, and bucket `meta` is inline.
+    for element in [0, 1] {
+        let value_length = root_page * 4096 + 16 + 16 * element + 12;
+        let mut file = intact.clone();
+        file[value_length + 1] |= 0x20;
+        let scanned = scan(file.as_slice()).unwrap();
+
+        assert_eq!((scanned.rows, scanned.database.applied), (58, 70));
+        let (_, impact, versions) = verdict(&scanned);
+        assert_eq!((impact, versions), (Unaffected, vec![]));
+        assert!(scanned.findings.possibly_preventing_start(None).is_some());
+    }
+}
+
+#[test]
+fn only_a_member_that_has_applied_nothing_may_start_without_its_keys() {
+    for (applied, failing_versions) in [(0_u64, 0), (70, 4)] {
+        let content = Content::default().row("meta", b"consistent_index", &applied.to_be_bytes());
+
+        let (_, impact, versions) = verdict(&content.scan());
+        assert_eq!((impact, versions.len()), (Impossible, failing_versions));
+    }
+}
+
+#[test]
 fn many_harmless_findings_hide_no_fatal_one() {
     let findings = Content::with_revisions((1..100).map(|it| 2 * it))
         .row("lease", &[0; 8], b"\x08")
