@@ -49,20 +49,15 @@ enum Task {
         args: Vec<String>,
     },
     Test(suite::Options),
-    /// Run mutation tests on the upgrade decision code
+    /// Run mutation tests on a decision
     ///
-    /// Runs cargo-mutants (installed into target/tools if missing) on the decision, preflight, version and hash
-    /// comparison modules in crates/upgrade/src. Fails if a surviving mutant is not justified in crates/upgrade/mutants-accepted.txt.
-    /// Each mutant takes a build and a test run. To run a subset, pass `-- --shard 0/8` or `-- --file
-    /// crates/upgrade/src/etcd/version.rs`.
-    Mutants {
-        /// Arguments for cargo-mutants
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        args: Vec<String>,
-    },
+    /// Runs cargo-mutants (installed into target/tools if missing). Fails if a surviving mutant is not justified in
+    /// dev/xtask/mutants-accepted.txt. Each mutant takes a build and a test run. To run a subset, pass `-- --shard 0/8` or
+    /// `-- --file crates/upgrade/src/order.rs`.
+    Mutants(mutants::Mutants),
     /// Fuzz the parsers of untrusted input
     ///
-    /// Snapshot names, delta snapshots, full snapshots and WAL files may be corrupt or malicious. Each target runs
+    /// Snapshot names, delta snapshots, full snapshots, databases and WAL files may be corrupt or malicious. Each target runs
     /// under libFuzzer for --seconds (cargo-fuzz is installed into target/tools if missing). A failing input is saved
     /// in dev/fuzz/artifacts; turn it into a regression test.
     Fuzz(fuzz::Fuzz),
@@ -101,7 +96,7 @@ fn main() -> ExitCode {
     let done = match Args::parse().task {
         Task::Rehearse { args } => rehearse::run(&args),
         Task::Test(options) => suite::run(&options),
-        Task::Mutants { args } => mutants::run(&args),
+        Task::Mutants(options) => mutants::run(&options),
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Advisories => deny::advisories(),
         Task::Image(options) => image_command::run(&options),

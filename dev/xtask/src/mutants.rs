@@ -1,4 +1,4 @@
-//! `cargo xtask mutants`: mutation tests for the upgrade decision code.
+//! `cargo xtask mutants`: mutation tests for the decisions that can lose data.
 #![expect(clippy::print_stdout, reason = "command output")]
 
 use std::collections::BTreeMap;
@@ -13,15 +13,62 @@ use xtask::root;
 /// The cargo-mutants version that the list of accepted mutants is based on.
 const CARGO_MUTANTS: &str = "27.1.0";
 
-/// The files to mutate.
-const DECISIONS: [&str; 4] = [
-    "crates/upgrade/src/{lib,attempt,completion,downgrade_job,health,order,preconditions,record,replacement,replacement/failure,snapshot,step,waiting}.rs",
-    "crates/upgrade/src/preflight.rs",
-    "crates/upgrade/src/etcd/version.rs",
-    "crates/upgrade/src/etcd/hashkv.rs",
-];
+const ACCEPTED: &str = "dev/xtask/mutants-accepted.txt";
 
-const ACCEPTED: &str = "crates/upgrade/mutants-accepted.txt";
+#[derive(clap::Args)]
+pub(crate) struct Mutants {
+    /// The decision to mutate
+    #[arg(long, value_enum, default_value_t = Decision::Upgrade)]
+    of: Decision,
+    /// Arguments for cargo-mutants
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    args: Vec<String>,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Decision {
+    /// The upgrade, with its preflight checks, versions and hash comparison
+    Upgrade,
+    /// The snapshots that garbage collection keeps
+    Retention,
+}
+
+impl Decision {
+    fn files(self) -> &'static [&'static str] {
+        match self {
+            Self::Upgrade => &[
+                "crates/upgrade/src/{lib,attempt,completion,downgrade_job,health,order,preconditions,record,replacement,replacement/failure,snapshot,step,waiting}.rs",
+                "crates/upgrade/src/preflight.rs",
+                "crates/upgrade/src/etcd/{version,hashkv}.rs",
+            ],
+            Self::Retention => &[
+                "crates/backup-core/src/retention.rs",
+                "crates/backup-core/src/retention/*.rs",
+            ],
+        }
+    }
+
+    /// Returns the flags of cargo-mutants that select the packages.
+    fn packages(self) -> &'static [&'static str] {
+        match self {
+            // The messages of a decision are tested with the operator's.
+            Self::Upgrade => &[
+                "--package=druid-upgrade",
+                "--test-package=druid-operator-core,druid-upgrade",
+            ],
+            Self::Retention => &["--package=druid-backup-core"],
+        }
+    }
+
+    /// Returns the arguments of `cargo test`.
+    fn tests(self) -> &'static [&'static str] {
+        match self {
+            // The exhaustive search takes a minute per mutant, and the tests of individual rules catch the same mutants.
+            Self::Upgrade => &["--lib", "--test=messages"],
+            Self::Retention => &["--lib", "retention"],
+        }
+    }
+}
 
 #[derive(Debug, Error)]
 enum MutantsError {
@@ -42,20 +89,14 @@ enum MutantsError {
 }
 
 /// Runs cargo-mutants and names the survivors.
-pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error>> {
+pub(crate) fn run(options: &Mutants) -> Result<ExitCode, Box<dyn std::error::Error>> {
+    let Mutants { of: decision, args } = options;
     let accepted = accepted(&read_or_empty(&root().join(ACCEPTED))?)?;
     let found = root().join("target/mutants");
     let mut mutants = Command::new(command::installed("cargo-mutants", CARGO_MUTANTS)?);
     mutants
-        .args([
-            "mutants",
-            "--package=druid-upgrade",
-            // The messages of a decision are tested with the operator's.
-            "--test-package=druid-operator-core,druid-upgrade",
-            "--no-shuffle",
-            "--colors",
-            "never",
-        ])
+        .args(["mutants", "--no-shuffle", "--colors", "never"])
+        .args(decision.packages())
         .args(["--timeout", "300", "--output"])
         .arg(&found)
         .current_dir(root());
@@ -68,18 +109,20 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error
         .iter()
         .any(|arg| arg.starts_with("--file") || arg == "-f")
     {
-        mutants.args(DECISIONS.map(|files| format!("--file={files}")));
+        mutants.args(
+            decision
+                .files()
+                .iter()
+                .map(|files| format!("--file={files}")),
+        );
     }
     mutants.args(args);
-    // Build time dominates, so optimization is disabled. The exhaustive search is skipped: it takes a minute per
-    // mutant, and the tests of individual rules catch the same mutants.
+    // Build time dominates, so optimization is disabled.
     mutants.args([
         "--cargo-arg=--config",
         "--cargo-arg=profile.dev.package.druid-upgrade.opt-level=0",
-        "--",
-        "--lib",
-        "--test=messages",
     ]);
+    mutants.arg("--").args(decision.tests());
     println!("== {}", command::line(&mutants));
     // Exit codes: 0 if all mutants were caught, 2 if some survived, 3 if some timed out (counted as caught).
     let code = command::run(&mut mutants)?.code().unwrap_or(-1);
