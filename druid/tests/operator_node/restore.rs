@@ -199,8 +199,7 @@ fn assert_bad_input_stops_no_member(ns: &Namespace, shell: &Shell) {
     ] {
         restore(ns, name, &config);
         let message = await_end(ns, name, "Rejected", "ERR_RESTORE_REFUSED");
-        println!("{message}");
-        assert!(message.contains(cause));
+        assert!(message.contains(cause), "{message}");
     }
 
     // A sparse file makes one member's WAL larger than any free space.

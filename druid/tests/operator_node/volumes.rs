@@ -98,8 +98,7 @@ pub(super) fn assert_full_volume_stops_only_its_own_member(ns: &Namespace, write
     ns.await_unready("main-1");
 
     ns.patch("main", &enabled(true));
-    let why = ns.await_refusal("main", "main-1");
-    println!("{}", why["message"]);
+    ns.await_refusal("main", "main-1");
     std::thread::sleep(Duration::from_secs(6));
     assert_eq!(ns.first_restart(since), None);
     let now = ns.pods("main");
