@@ -1,14 +1,13 @@
 //! Volume ownership. A file next to the data directory names the owning namespace, so that a volume mounted into the
 //! wrong pod is not mistaken for an empty or corrupt one.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs::File;
+use std::io::{self, Read as _};
 
 use druid_common::files::make_private;
 use druid_sidecar_core::initialize::VolumeOwner;
 
-use super::{DataDir, DataDirError, sync_dir};
+use super::{DataDir, DataDirError, records};
 
 pub(crate) const SAFE_GUARD: &str = "safe_guard";
 
@@ -41,20 +40,7 @@ pub fn volume(dir: &DataDir, namespace: Option<&str>) -> Result<VolumeOwner, Dat
     if !owner.is_empty() {
         return Ok(VolumeOwner::Foreign(owner));
     }
-    // Write and rename, so that a partial name is never read.
-    let part = dir.parent.join(format!("{SAFE_GUARD}.part"));
-    let written = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&part)
-        .and_then(|mut file| {
-            file.write_all(namespace.as_bytes())?;
-            file.sync_all()
-        });
-    written.map_err(DataDirError::io(&part))?;
-    fs::rename(&part, &path).map_err(failed())?;
-    sync_dir(&dir.parent)?;
+
+    records::write(&dir.parent, SAFE_GUARD, namespace)?;
     Ok(VolumeOwner::Ours)
 }
