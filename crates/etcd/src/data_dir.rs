@@ -57,6 +57,7 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use thiserror::Error;
 
+pub use build::StagedDataDir;
 pub use database::StartingEtcd;
 pub use rebuild::RebuildError;
 pub use single_member::SingleMemberError;

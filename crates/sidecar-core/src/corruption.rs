@@ -28,12 +28,10 @@ pub enum Repair {
     Restore(Revision),
 }
 
-/// The JSON field names are a stored format.
+/// What is known about corrupt data. The JSON field names are a stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct CorruptionReport {
-    pub at: Timestamp,
-    pub repair: Repair,
+pub struct CorruptData {
     cause: String,
     /// The last revision in the corrupt database, if that was readable.
     database_revision: Option<Revision>,
@@ -41,38 +39,35 @@ pub struct CorruptionReport {
     wal_revision: Option<Revision>,
 }
 
-impl CorruptionReport {
-    /// Returns `None` if the replaced data was not corrupt, but missing or outdated.
-    pub fn new(replaced: &LocalData, repair: Repair, at: Timestamp) -> Option<Self> {
-        let mut report = Self::because(replaced.corruption()?, repair, at);
+impl CorruptData {
+    /// Returns `None` if the data is not corrupt, but intact, missing or outdated.
+    pub fn of(data: &LocalData) -> Option<Self> {
+        let mut corrupt = Self::because(data.corruption()?);
 
-        if let LocalData::Readable { database, log, .. } = replaced {
-            report.database_revision = Some(*database);
+        if let LocalData::Readable { database, log, .. } = data {
+            corrupt.database_revision = Some(*database);
             if let OnDemand::Found(revision) = log {
-                report.wal_revision = Some(*revision);
+                corrupt.wal_revision = Some(*revision);
             }
         }
-        Some(report)
+        Some(corrupt)
     }
 
-    /// Returns a report on data whose revisions are unknown.
-    pub fn because(cause: &str, repair: Repair, at: Timestamp) -> Self {
+    /// Describes data whose revisions are unknown.
+    pub fn because(cause: &str) -> Self {
         Self {
-            at,
-            repair,
             cause: excerpt(cause, MAX_ERROR_CHARS),
             database_revision: None,
             wal_revision: None,
         }
     }
 
-    pub fn from_annotations(annotations: &BTreeMap<String, String>) -> Option<Self> {
-        serde_json::from_str(annotations.get(REPORT)?).ok()
-    }
-
-    /// Returns the merge patch for the member Lease.
-    pub fn patch(&self) -> Value {
-        json!({ "metadata": { "annotations": { REPORT: json!(self).to_string() } } })
+    pub fn report(self, repair: Repair, at: Timestamp) -> CorruptionReport {
+        CorruptionReport {
+            at,
+            repair,
+            replaced: self,
+        }
     }
 
     /// Names the revisions after `restored`. The database proves that its revisions were committed, whereas a request in
@@ -97,6 +92,26 @@ impl CorruptionReport {
     }
 }
 
+/// The JSON field names are a stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CorruptionReport {
+    pub at: Timestamp,
+    pub repair: Repair,
+    #[serde(flatten)]
+    replaced: CorruptData,
+}
+
+impl CorruptionReport {
+    pub fn from_annotations(annotations: &BTreeMap<String, String>) -> Option<Self> {
+        serde_json::from_str(annotations.get(REPORT)?).ok()
+    }
+
+    /// Returns the merge patch for the member Lease.
+    pub fn patch(&self) -> Value {
+        json!({ "metadata": { "annotations": { REPORT: json!(self).to_string() } } })
+    }
+}
+
 impl fmt::Display for CorruptionReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "corrupt data was replaced at {:.0}; ", self.at)?;
@@ -110,10 +125,10 @@ impl fmt::Display for CorruptionReport {
             Repair::Restore(revision) => write!(
                 f,
                 "the backup was restored up to revision {revision}, and {}",
-                self.describe_loss(revision)
+                self.replaced.describe_loss(revision)
             )?,
         }
-        write!(f, "; cause: {}", self.cause)
+        write!(f, "; cause: {}", self.replaced.cause)
     }
 }
 
@@ -155,7 +170,9 @@ mod tests {
             ),
         ] {
             let repair = Repair::Restore(revision(201));
-            let report = CorruptionReport::new(&data, repair, Timestamp::UNIX_EPOCH).unwrap();
+            let report = CorruptData::of(&data)
+                .unwrap()
+                .report(repair, Timestamp::UNIX_EPOCH);
 
             let message = report.to_string();
             let end = format!("up to revision 201, and {loss}; cause: page 7");
@@ -171,8 +188,14 @@ mod tests {
             deep: OnDemand::NotYet,
         };
         for data in [LocalData::Absent, LocalData::Incomplete, outdated] {
-            let report = CorruptionReport::new(&data, Repair::Rejoin, Timestamp::UNIX_EPOCH);
-            assert_eq!(report, None);
+            assert_eq!(CorruptData::of(&data), None);
         }
+    }
+
+    #[test]
+    fn the_stored_format_is_stable() {
+        let stored = r#"{"at":"2026-01-01T00:00:00Z","repair":{"Restore":7},"cause":"page 7","databaseRevision":9,"walRevision":null}"#;
+        let report: CorruptionReport = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&report).unwrap(), stored);
     }
 }

@@ -9,7 +9,6 @@ use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::restorable::coverage_by_name;
 use druid_backup_core::timeline::{SelectError, TimelineSelector};
 use druid_etcd_format::Revision;
-use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::continuity::{self, LocalHistory, TaskHold};
 use druid_sidecar_core::initialize::StoreState;
 use druid_store::location::Location;
@@ -20,7 +19,9 @@ use tokio::task::JoinError;
 use super::blocking::blocking;
 use super::bootstrap::{Bootstrap, BootstrapError};
 use super::private_dir::create_private_dir;
-use super::restorer::{ListError, RestoreRequest, RestoredMember, Restorer, RestorerError, list};
+use super::restorer::{
+    ListError, RestoreRequest, RestoredMember, Restorer, RestorerError, StagedRestore, list,
+};
 
 /// Why a comparison with the store or a restore failed.
 #[derive(Debug, Error)]
@@ -83,11 +84,11 @@ impl StoreBackups {
     }
 
     /// Restores on a new timeline. The old data directory is moved aside only once the new one is backed up.
-    pub(crate) async fn restore(
+    pub(crate) async fn stage_restore(
         &self,
         member: RestoredMember,
         request: RestoreRequest,
-    ) -> Result<RestoreReport, BackupsError> {
+    ) -> Result<StagedRestore, BackupsError> {
         let wanted = request.timeline.map(TimelineSelector);
         let writer = self.restorer.writer.as_deref();
         let listing = list(&self.location).await?.select(wanted, writer)?;
@@ -96,7 +97,7 @@ impl StoreBackups {
             location, restorer, ..
         } = self.clone();
         blocking(move || {
-            Ok(restorer.restore(&location, &listing, &member, request, ForkLimits::default())?)
+            Ok(restorer.stage(&location, &listing, &member, request, ForkLimits::default())?)
         })
         .await
     }

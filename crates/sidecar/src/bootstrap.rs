@@ -9,7 +9,6 @@ use druid_backup_core::point;
 use druid_backup_core::timeline::{Reason, SelectError, TimelineSelector};
 use druid_common::files::volume::VolumeSpace;
 use druid_etcd_format::Revision;
-use druid_sidecar_core::backup_report::RestoreReport;
 use druid_store::credentials::Env;
 use druid_store::encryption::EncryptionArgs;
 use druid_store::flags::{SourceStoreArgs, StoreFlags};
@@ -22,7 +21,10 @@ use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::task::JoinError;
 
-use super::restorer::{ListError, RestoreRequest, RestoredMember, Restorer, RestorerError, list};
+use super::data::DataError;
+use super::restorer::{
+    ListError, RestoreRequest, RestoredMember, Restorer, RestorerError, StagedRestore, list,
+};
 
 /// etcd preallocates two WAL segments of 64 MB.
 const WAL_BYTES: u64 = 128_000_000;
@@ -92,6 +94,8 @@ pub(super) enum BootstrapError {
     Volume { needed: u64, free: u64 },
     #[error(transparent)]
     Restore(RestorerError),
+    #[error(transparent)]
+    Swap(#[from] DataError),
     #[error(transparent)]
     Panicked(#[from] JoinError),
 }
@@ -181,12 +185,12 @@ impl Bootstrap {
         Ok((source, listing.select(self.timeline, None)?))
     }
 
-    /// Creates the data directory. Must run on a blocking thread of the runtime.
-    pub(super) fn run(
+    /// Builds the data directory. Must run on a blocking thread of the runtime.
+    pub(super) fn stage(
         &self,
         member: &RestoredMember,
         quota: Option<u64>,
-    ) -> Result<RestoreReport, BootstrapError> {
+    ) -> Result<StagedRestore, BootstrapError> {
         let (source, listing) = Handle::current().block_on(self.open())?;
         let request = RestoreRequest {
             target: self.target,
@@ -201,7 +205,7 @@ impl Bootstrap {
         };
         match self
             .restorer
-            .restore(&source, &listing, member, request, limits)
+            .stage(&source, &listing, member, request, limits)
         {
             Err(RestorerError::Fork(ForkError::TooLarge { bytes, .. })) if bytes > quota => {
                 Err(BootstrapError::Quota { bytes, quota })

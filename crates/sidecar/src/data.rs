@@ -14,7 +14,9 @@ use std::{fs, io};
 use druid_common::clock;
 use druid_etcd::data_dir::inspect::{MembershipHistory, RaftStateError};
 use druid_etcd::data_dir::volume::volume;
-use druid_etcd::data_dir::{DataDir, DataDirError, RebuildError, SingleMemberError, StartingEtcd};
+use druid_etcd::data_dir::{
+    DataDir, DataDirError, RebuildError, SingleMemberError, StagedDataDir, StartingEtcd,
+};
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_etcd_format::data_dir::summary::DataSummary;
@@ -200,10 +202,31 @@ impl DataVolume {
         self.run(move |dir| dir.move_aside(now)).await
     }
 
-    /// Creates a new WAL for the database, and returns the new path of the old directory.
-    pub(crate) async fn rebuild(&self) -> Result<Option<PathBuf>, DataError> {
+    /// Builds a replacement that has the same database and a new WAL.
+    pub(crate) async fn stage_rebuild(&self) -> Result<StagedDataDir, DataError> {
+        self.run(DataDir::stage_rebuild).await
+    }
+
+    /// Replaces the data directory, and returns the new path of the old one, if there was one. The report of a restore
+    /// becomes part of the new directory, so no crash separates the two.
+    pub(crate) async fn swap_in(
+        &self,
+        staged: StagedDataDir,
+        restore: Option<&RestoreReport>,
+    ) -> Result<Option<PathBuf>, DataError> {
+        let report = restore.map(|report| serde_json::json!(report).to_string());
         let now = clock::now();
-        self.run(move |dir| dir.rebuild(now)).await
+
+        self.run(move |_| {
+            // A full volume must not fail a restore that is complete.
+            if let Some(json) = report
+                && let Err(error) = staged.add_file(RESTORE_REPORT, json.as_bytes())
+            {
+                tracing::warn!(%error, "saving the restore report failed");
+            }
+            staged.swap_in(now)
+        })
+        .await
     }
 
     /// Clears the marks of live members that the database lists as removed. Returns those members.

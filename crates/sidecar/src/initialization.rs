@@ -13,13 +13,14 @@
 //! - Each action either keeps the data directory, renames it, or swaps it with a complete replacement.
 //!
 //! [`inputs`] gathers the inputs of the decision, with [`store_probes`] and [`cluster_probes`] for the expensive
-//! inputs. [`actions`] and [`join`] execute the outcome.
+//! inputs. [`actions`], [`join`] and [`replacement`] execute the outcome.
 
 mod actions;
 mod cluster_probes;
 mod error;
 mod inputs;
 mod join;
+mod replacement;
 mod store_probes;
 
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use std::time::{Duration, Instant};
 
 use druid_backup::metrics::SharedMetrics;
 use druid_common::clock;
-use druid_sidecar_core::corruption::{CorruptionReport, Repair};
+use druid_sidecar_core::corruption::CorruptData;
 use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::handshake::Status;
 use druid_sidecar_core::initialize::{
@@ -240,34 +241,9 @@ impl Initializer {
         // An order that was withdrawn may have left a WAL replay behind.
         self.seed.replay.discard();
 
-        // A join can fail after it has moved the data aside, and the next attempt then finds no corruption.
-        if action.joins() {
-            self.report_corruption(&inputs.data, Repair::Rejoin, config)
-                .await;
-        }
-        if let Some(repair) = self.execute_action(action, config).await? {
-            self.report_corruption(&inputs.data, repair, config).await;
-        }
-
+        self.execute_action(action, CorruptData::of(&inputs.data), config)
+            .await?;
         Ok(self.release_hold(action).await?)
-    }
-
-    /// Reports the corruption of replaced data, if there was any.
-    async fn report_corruption(&self, replaced: &LocalData, repair: Repair, config: &MemberConfig) {
-        if let Some(report) = CorruptionReport::new(replaced, repair, clock::now()) {
-            self.publish_corruption(report, config).await;
-        }
-    }
-
-    /// Logs a report, and leaves it for the heartbeats.
-    pub(crate) async fn publish_corruption(&self, report: CorruptionReport, config: &MemberConfig) {
-        tracing::warn!(member = %config.name, "{report}");
-        if let Err(error) = self.data.record_corruption(report).await {
-            tracing::warn!(
-                error = error.to_string(),
-                "saving the corruption report failed"
-            );
-        }
     }
 
     /// Reports lost data. The report must succeed before the start, because nothing on the volume shows the loss

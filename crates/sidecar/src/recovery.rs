@@ -121,7 +121,7 @@ impl Initializer {
             Order::Fork => self.fork(instruction, config).await?,
             Order::Restore => self.restore_backup(instruction, config).await?,
             Order::Hold | Order::Alone | Order::Join => {
-                self.execute_action(action, config).await?;
+                self.execute_action(action, None, config).await?;
                 Executed::Completely
             }
         };
@@ -140,7 +140,7 @@ impl Initializer {
         config: &MemberConfig,
     ) -> Result<Executed, InitError> {
         let request = restore_request(instruction, Reason::Restore);
-        let report = self.restore(config, request).await?;
+        let report = self.restore(request, None, config).await?;
 
         let journal = self.seed.journal(&instruction.task).await?;
         self.record_outcome(journal, &report).await?;
@@ -163,17 +163,14 @@ impl Initializer {
 
         match self.apply_wal_and_bump(instruction, config).await {
             Ok(None) => return Ok(Executed::UntilReplay),
-            Ok(Some(report)) => {
-                self.publish_restore(config, report.clone()).await;
-                self.record_outcome(journal, &report).await?;
-            }
+            Ok(Some(report)) => self.record_outcome(journal, &report).await?,
             Err(error) => {
                 self.require_startable_data().await?;
                 tracing::error!(
                     why = error.to_string(),
                     "revision bump failed; continuing without it"
                 );
-                self.execute_action(Action::Alone, config).await?;
+                self.execute_action(Action::Alone, None, config).await?;
             }
         }
         Ok(Executed::Completely)
@@ -210,10 +207,13 @@ impl Initializer {
 
         let member = RestoredMember::from(config);
         let seen = restore_request(instruction, Reason::Recovery).seen;
-        self.seed
-            .blocking(move |seed, runtime| seed.bump_revision(runtime, &applied, &member, seen))
-            .await
-            .map(Some)
+        let staged = self
+            .seed
+            .blocking(move |seed, runtime| {
+                seed.stage_revision_bump(runtime, &applied, &member, seen)
+            })
+            .await?;
+        Ok(Some(self.swap_in_restore(staged, None, config).await?))
     }
 
     /// Stores the outcome on the volume, so that a restarted sidecar can still report it.

@@ -1,9 +1,9 @@
 //! Restores the member's data directory as a new single-member cluster, with a revision bump and on a new timeline.
 //!
 //! **Invariant:** a restore leaves the old data in place until its replacement is complete, and then moves it aside.
-//! [`fork::restore`] builds and verifies the new directory next to the old one, uploads it to the member's store if there
-//! is one, and swaps the directories last. A backup that cannot reach the target fails the restore: the sidecar never
-//! accepts a loss by itself.
+//! [`fork::stage`] builds and verifies the new directory next to the old one, and uploads it to the member's store if
+//! there is one. The initialization then swaps in the [`StagedRestore`]. A backup that cannot reach the target fails the
+//! restore: the sidecar never accepts a loss by itself.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
@@ -19,7 +19,7 @@ use druid_backup_core::point;
 use druid_backup_core::restorable::{BaseChoice, Loss};
 use druid_backup_core::timeline::{Reason, TaskFingerprint, TimelineId};
 use druid_common::clock;
-use druid_etcd::data_dir::DataDir;
+use druid_etcd::data_dir::{DataDir, StagedDataDir};
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::{Identity, IdentityError, InitialCluster};
 use druid_sidecar_core::backup_report::RestoreReport;
@@ -72,6 +72,13 @@ impl RestoreRequest {
     }
 }
 
+/// A restored data directory that is not in place yet.
+#[derive(Debug)]
+pub(crate) struct StagedRestore {
+    pub(crate) dir: StagedDataDir,
+    pub(crate) report: RestoreReport,
+}
+
 /// The timeout of a complete listing. Each request to the store also has its own timeout.
 const LISTING_TIMEOUT: Duration = Duration::from_mins(5);
 
@@ -106,14 +113,14 @@ pub(crate) enum ListError {
 
 impl Restorer {
     /// Restores from the timeline that `listing` selects. Must run on a blocking thread of the runtime.
-    pub(super) fn restore(
+    pub(super) fn stage(
         &self,
         location: &Location,
         listing: &Listing,
         member: &RestoredMember,
         request: RestoreRequest,
         limits: fork::ForkLimits,
-    ) -> Result<RestoreReport, RestorerError> {
+    ) -> Result<StagedRestore, RestorerError> {
         create_private_dir(&self.spool)?;
 
         let source = RestoreSource {
@@ -135,7 +142,7 @@ impl Restorer {
         };
 
         let log = RestoreLog(Meter::new(Channel::Log));
-        let forked = fork::restore(
+        let forked = fork::stage(
             &source,
             &new_cluster_identity(member)?,
             &fork,
@@ -143,7 +150,7 @@ impl Restorer {
             &log,
         )?;
 
-        let replayed = &forked.restored.replayed;
+        let replayed = &forked.replayed;
         let chain = &replayed.chain;
         tracing::info!(
             base = %chain.base.key,
@@ -155,15 +162,12 @@ impl Restorer {
         if let Some(time_warning) = &replayed.time_warning {
             tracing::warn!(%time_warning, "the restored revision may not match the target time");
         }
-        if let Some(aside) = &forked.restored.aside {
-            tracing::warn!(at = %aside.display(), "the old data was moved aside");
-        }
 
         let last_snapshot = chain
             .deltas
             .last()
             .map_or(&chain.base, |delta| &delta.object);
-        Ok(RestoreReport {
+        let report = RestoreReport {
             reason: request.reason,
             point: replayed.point,
             backed_up_at: Some(last_snapshot.key.name.created().time()),
@@ -171,6 +175,10 @@ impl Restorer {
             bumped_to: forked.revision,
             at: clock::now(),
             incomplete: replayed.missing_data(),
+        };
+        Ok(StagedRestore {
+            dir: forked.staged,
+            report,
         })
     }
 }

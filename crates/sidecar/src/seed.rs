@@ -44,8 +44,9 @@ use tokio::sync::Mutex;
 use tokio::task::JoinError;
 
 use super::blocking::blocking;
+use super::data::DataError;
 use super::private_dir::{CreateDirError, create_private_dir};
-use super::restorer::{RestoredMember, new_cluster_identity};
+use super::restorer::{RestoredMember, StagedRestore, new_cluster_identity};
 use super::snapshot_error::NoSnapshot;
 use super::verifier::Verifier;
 use wal_replay::{AppliedDatabase, ReplayOn, WalReplay, WalReplayError};
@@ -84,6 +85,8 @@ pub(crate) enum SeedError {
     Identity(#[from] IdentityError),
     #[error(transparent)]
     Fork(#[from] ForkError),
+    #[error(transparent)]
+    Swap(#[from] DataError),
     #[error(transparent)]
     Panicked(#[from] JoinError),
 }
@@ -182,15 +185,14 @@ impl Seed {
         Ok(())
     }
 
-    /// Replaces the data directory with a new cluster that has the same data at a revision above `seen`. The old
-    /// directory is moved aside.
-    pub(crate) fn bump_revision(
+    /// Builds the data directory of a new cluster that has the same data at a revision above `seen`.
+    pub(crate) fn stage_revision_bump(
         &self,
         runtime: &Handle,
         applied: &AppliedDatabase,
         member: &RestoredMember,
         seen: Revision,
-    ) -> Result<RestoreReport, SeedError> {
+    ) -> Result<StagedRestore, SeedError> {
         // A bump is a restore whose only snapshot is the member's own database.
         let spool = self.dir.same_volume();
         let file = OneFile::open(&applied.database)?.or_copied(spool)?;
@@ -216,25 +218,29 @@ impl Seed {
         let identity = new_cluster_identity(member)?;
         let meter = Meter::new(Channel::Log);
 
-        let forked = match fork::restore(&source, &identity, &fork, &self.dir, &meter) {
+        let forked = match fork::stage(&source, &identity, &fork, &self.dir, &meter) {
             // An outage of the store must not keep the cluster down. The snapshotter starts the timeline once the store
             // is available.
             Err(error @ (ForkError::Store(_) | ForkError::Upload(_))) => {
                 tracing::warn!(%error, "storing the new timeline failed; bumping the revision without it");
                 fork.destination = None;
-                fork::restore(&source, &identity, &fork, &self.dir, &meter)?
+                fork::stage(&source, &identity, &fork, &self.dir, &meter)?
             }
             result => result?,
         };
 
-        Ok(RestoreReport {
+        let report = RestoreReport {
             reason: Reason::Recovery,
-            point: forked.restored.replayed.point,
+            point: forked.replayed.point,
             backed_up_at: None,
             timeline: forked.timeline,
             bumped_to: forked.revision,
             at: clock::now(),
-            incomplete: forked.restored.replayed.missing_data(),
+            incomplete: forked.replayed.missing_data(),
+        };
+        Ok(StagedRestore {
+            dir: forked.staged,
+            report,
         })
     }
 }

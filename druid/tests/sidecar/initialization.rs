@@ -13,7 +13,9 @@ use serde_json::json;
 use super::histories::{await_annotation, lose_volume};
 use super::leases::Leases;
 use test_support::etcd::Release::V3_5_27;
-use test_support::sidecar::backed::{ask, await_based, call, kill_all, names, put, with_store};
+use test_support::sidecar::backed::{
+    BlockedCorruptionReport, ask, await_based, call, kill_all, names, put, with_store,
+};
 use test_support::sidecar::{Pod, Pods, get};
 use test_support::wait::until;
 
@@ -319,6 +321,37 @@ fn corrupt_wal_loses_no_write_with_an_older_backup_or_none() {
         let aside = aside(member);
         assert!(aside.len() == 1 && aside[0].join("member/snap/db").exists());
         put(member, "more", "v");
+    }
+}
+
+#[test]
+fn repair_of_corrupt_data_is_reported_after_a_kill_of_the_sidecar() {
+    let damage_database = |member: &Pod| {
+        fs::write(member.data_dir().join("member/snap/db"), vec![7; 40_000]).unwrap();
+    };
+    let cases: [(fn(&Pod), &str); 2] = [(damage, "WalRebuild"), (damage_database, "Restore")];
+
+    for (corrupt, repair) in cases {
+        let mut pods = with_store(V3_5_27, &[]);
+        let member = &mut pods.members[0];
+        member.start();
+        member.await_ready();
+        await_based(member);
+        for n in 0..200 {
+            put(member, &format!("k{n}"), "acknowledged");
+        }
+        kill_all(member);
+        corrupt(member);
+
+        let blocked = BlockedCorruptionReport::new(member);
+        member.start();
+        blocked.kill_there(member);
+        member.start();
+        member.await_ready();
+
+        let report = member.data_dir().with_file_name("corruption_report");
+        let report = fs::read_to_string(report).unwrap();
+        assert!(report.contains(repair), "{report}");
     }
 }
 

@@ -6,7 +6,7 @@
 //! 1. Build and check the new data directory, beside the existing one.
 //! 2. Store the record of the new timeline.
 //! 3. Upload the restored database as the timeline's first full snapshot.
-//! 4. Move the existing data directory aside, and put the new one in its place.
+//! 4. The caller swaps in the new data directory, which moves the existing one aside.
 //!
 //! No step deletes an earlier snapshot. Step 3 deletes only its own upload, if that fails verification. After a crash at
 //! any step, the restore can be repeated; it then bumps further. If the old cluster continues after step 3 instead, the
@@ -24,9 +24,8 @@ use druid_backup_core::replay::{Bump, Plan};
 use druid_backup_core::timeline::{
     Author, Placement, Reason, TaskFingerprint, Timeline, TimelineId,
 };
-use druid_common::clock;
 use druid_common::files::read_at::FileAt;
-use druid_etcd::data_dir::DataDir;
+use druid_etcd::data_dir::{DataDir, StagedDataDir};
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::Identity;
 use druid_store::encrypted::require_keys;
@@ -36,7 +35,7 @@ use druid_upgrade::etcd::version::Minor;
 use jiff::Timestamp;
 use thiserror::Error;
 
-use super::data_dir::{self, RestoreDirError, Restored};
+use super::data_dir::{self, RestoreDirError};
 use super::database::Replayed;
 use super::progress::Observer;
 use super::replaced;
@@ -83,9 +82,11 @@ impl ForkLimits {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Forked {
-    pub restored: Restored,
+    /// The new data directory, which is not in place yet.
+    pub staged: StagedDataDir,
+    pub replayed: Replayed,
     /// The new timeline, if there is a destination.
     pub timeline: Option<TimelineId>,
     /// The revision after the bump.
@@ -114,7 +115,8 @@ pub enum ForkError {
     Unnameable(Timestamp),
 }
 
-pub fn restore(
+/// Runs the steps 1 to 3.
+pub fn stage(
     source: &RestoreSource<'_>,
     identity: &Identity,
     fork: &Fork<'_>,
@@ -144,7 +146,7 @@ pub fn restore(
     // A volume that is too small must fail the restore before the store changes.
     let database = data_dir::reader(building.database())?;
     let identity = &identity.starting_at(replayed.raft_index);
-    let built = building.finish(identity).map_err(RestoreDirError::from)?;
+    let staged = building.finish(identity).map_err(RestoreDirError::from)?;
 
     let first_backup = FirstBackup {
         source,
@@ -161,14 +163,10 @@ pub fn restore(
         None => None,
     };
 
-    let announced = replaced::announce(into, &replayed, progress);
-    let aside = built.swap_in(clock::now()).map_err(RestoreDirError::from)?;
+    replaced::announce(into, &replayed, progress);
     Ok(Forked {
-        restored: Restored {
-            replayed,
-            aside,
-            announced,
-        },
+        staged,
+        replayed,
         timeline,
         revision,
     })

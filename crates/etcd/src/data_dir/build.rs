@@ -58,6 +58,15 @@ impl Part {
     }
 }
 
+impl StagedDataDir {
+    /// Adds a file, which then appears together with the new data. The path is relative to the data directory.
+    pub fn add_file(&self, relative: &str, bytes: &[u8]) -> Result<(), DataDirError> {
+        let path = self.part.path.join(relative);
+        write_synced(&path, bytes, None)?;
+        sync_dir(path.parent().unwrap_or(&self.part.path))
+    }
+}
+
 /// Creating the build directory is retried, because a concurrent cleanup may delete it.
 const MAX_CREATE_ATTEMPTS: usize = 3;
 

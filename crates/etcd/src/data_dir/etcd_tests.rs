@@ -520,7 +520,8 @@ async fn rebuild_of_a_corrupt_wal_keeps_every_write() {
         let dir = DataDir::new(&cluster.nodes[0].data).unwrap();
         damage.apply(&dir);
         let reaches = dir.rebuilt().unwrap();
-        let aside = dir.rebuild(now()).unwrap().unwrap();
+        let staged = dir.stage_rebuild().unwrap();
+        let aside = staged.swap_in(now()).unwrap().unwrap();
         assert!(database_of(&aside).exists());
         let OnDemand::Found(reaches) = reaches else {
             panic!("{release:?} {damage:?}: {reaches:?}");

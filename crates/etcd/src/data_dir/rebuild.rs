@@ -2,20 +2,18 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::path::PathBuf;
 
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::members::member;
 use druid_etcd_format::data_dir::rebuild::{NotRebuilt, Rebuilt, Salvage};
 use druid_etcd_format::data_dir::wal_read::SegmentName;
 use druid_sidecar_core::initialize::OnDemand;
-use jiff::Timestamp;
 use nix::fcntl::FlockArg;
 use thiserror::Error;
 
 use super::database::{Depth, read_members};
 use super::inspect::names;
-use super::{DataDir, DataDirError, ReadFailure, database_of, step, wal_dir};
+use super::{DataDir, DataDirError, ReadFailure, StagedDataDir, database_of, step, wal_dir};
 
 #[derive(Debug, Error)]
 pub enum RebuildError {
@@ -47,9 +45,8 @@ impl DataDir {
         }
     }
 
-    /// Replaces the data directory with a copy of the database and a new WAL. Returns the new path of the old
-    /// directory, which is unchanged.
-    pub fn rebuild(&self, now: Timestamp) -> Result<Option<PathBuf>, RebuildError> {
+    /// Builds a replacement from a copy of the database and a new WAL. The data directory is unchanged.
+    pub fn stage_rebuild(&self) -> Result<StagedDataDir, RebuildError> {
         let rebuilt = self.salvage()?;
         if rebuilt.lost {
             tracing::warn!(
@@ -68,8 +65,7 @@ impl DataDir {
             building.leave_in_store(left)?;
         }
         step();
-        let built = building.finish_with(&rebuilt.snap, &rebuilt.log)?;
-        Ok(built.swap_in(now)?)
+        Ok(building.finish_with(&rebuilt.snap, &rebuilt.log)?)
     }
 
     fn salvage(&self) -> Result<Rebuilt, RebuildError> {

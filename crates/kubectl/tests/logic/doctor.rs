@@ -12,7 +12,7 @@ use druid_kubectl::logic::doctor::{
 };
 use druid_kubectl::logic::{Colours, EtcdObject};
 use druid_operator_core::status::Lookup;
-use druid_sidecar_core::corruption::{CorruptionReport, Repair};
+use druid_sidecar_core::corruption::{CorruptData, Repair};
 use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::initialize::LocalData;
 use druid_sidecar_core::initialize::Wait;
@@ -1365,7 +1365,9 @@ fn replaced_corruption_is_listed_for_a_week_and_needs_attention_after_a_recent_l
         (Repair::Rejoin, 169, &[], OverallHealth::Healthy),
     ] {
         let data = LocalData::Broken("page 7".to_owned());
-        let corruption = CorruptionReport::new(&data, repair, ago(hours * 3600)).unwrap();
+        let corruption = CorruptData::of(&data)
+            .unwrap()
+            .report(repair, ago(hours * 3600));
         let mut leases = leases([3, 5, 8], 41);
         annotate(&mut leases[1], &corruption.patch());
         let seen = DoctorInputs {

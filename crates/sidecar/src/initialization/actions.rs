@@ -13,36 +13,44 @@ use druid_backup_core::point::Point;
 use druid_backup_core::timeline::{Reason, TimelineId};
 use druid_common::clock;
 use druid_sidecar_core::backup_report::RestoreReport;
-use druid_sidecar_core::corruption::Repair;
+use druid_sidecar_core::corruption::{CorruptData, Repair};
 use druid_sidecar_core::initialize::{Action, LocalData, OnDemand, Probe};
 use druid_sidecar_core::metrics::{Restore, Work};
 
 use super::{InitError, Initializer, RestoreFailure};
 use crate::blocking::blocking;
 use crate::bootstrap::BootstrapError;
+use crate::data::DataError;
 use crate::mounted_config::MemberConfig;
 use crate::restorer::{RestoreRequest, RestoredMember};
 
 impl Initializer {
-    /// Returns the repair if the action has rebuilt or restored the data.
+    /// `corrupt` is reported if the action replaces the data with a repair.
     pub(crate) async fn execute_action(
         &self,
         action: Action,
+        corrupt: Option<CorruptData>,
         config: &MemberConfig,
-    ) -> Result<Option<Repair>, InitError> {
+    ) -> Result<(), InitError> {
         self.members.expect_list(action.joins());
+
+        // A join can fail after it has moved the data aside, and the next attempt then finds no corruption.
+        if action.joins() {
+            self.report_corruption(corrupt.clone(), Repair::Rejoin, config)
+                .await;
+        }
 
         match action {
             Action::Keep => self.clear_removal_marks().await,
             Action::Alone => self.continue_as_single_member(config).await?,
-            Action::Rebuild => {
-                self.rebuild_wal().await?;
-                return Ok(Some(Repair::WalRebuild));
-            }
+            Action::Rebuild => self
+                .rebuild_wal(corrupt, config)
+                .await
+                .map_err(InitError::Rebuild)?,
             Action::Begin | Action::StartEmpty | Action::Follow => self.move_data_aside().await?,
             Action::Restore => {
-                let report = self.restore(config, RestoreRequest::latest()).await?;
-                return Ok(Some(Repair::Restore(report.point.revision)));
+                self.restore(RestoreRequest::latest(), corrupt, config)
+                    .await?;
             }
             Action::Clone => self.clone_source(config).await?,
             Action::Join => Box::pin(self.join(config)).await?,
@@ -52,7 +60,7 @@ impl Initializer {
                     .await?;
             }
         }
-        Ok(None)
+        Ok(())
     }
 
     /// A failure does not keep etcd from starting: 3.5 ignores the marks, and the preflight for 3.6 finds them.
@@ -78,10 +86,13 @@ impl Initializer {
         Ok(())
     }
 
-    async fn rebuild_wal(&self) -> Result<(), InitError> {
-        let old_data = self.data.rebuild().await.map_err(InitError::Rebuild)?;
-        tracing::warn!(at = ?old_data, "WAL rebuilt; the old data was moved aside");
-        Ok(())
+    async fn rebuild_wal(
+        &self,
+        corrupt: Option<CorruptData>,
+        config: &MemberConfig,
+    ) -> Result<(), DataError> {
+        let staged = self.data.stage_rebuild().await?;
+        self.swap_in_rebuild(staged, corrupt, config).await
     }
 
     pub(super) async fn move_data_aside(&self) -> Result<(), InitError> {
@@ -94,8 +105,9 @@ impl Initializer {
     /// Replaces the data with a backup from the member's own store.
     pub(crate) async fn restore(
         &self,
-        config: &MemberConfig,
         mut request: RestoreRequest,
+        corrupt: Option<CorruptData>,
+        config: &MemberConfig,
     ) -> Result<RestoreReport, RestoreFailure> {
         let backups = self.backups.as_ref().ok_or(RestoreFailure::NoStore)?;
 
@@ -104,14 +116,17 @@ impl Initializer {
             request.seen = request.seen.max(database);
         }
 
-        let restore = backups.restore(RestoredMember::from(config), request);
-        let report = self
-            .timed(Work::Restoration(Restore::SingleNode), restore)
+        let restore = async {
+            let staged = backups
+                .stage_restore(RestoredMember::from(config), request)
+                .await
+                .map_err(RestoreFailure::Backups)?;
+            self.swap_in_restore(staged, corrupt, config)
+                .await
+                .map_err(RestoreFailure::Swap)
+        };
+        self.timed(Work::Restoration(Restore::SingleNode), restore)
             .await
-            .map_err(RestoreFailure::Backups)?;
-
-        self.publish_restore(config, report.clone()).await;
-        Ok(report)
     }
 
     /// Creates the data from the backup of another cluster.
@@ -120,13 +135,13 @@ impl Initializer {
         let member = RestoredMember::from(config);
         let quota = config.file.quota();
 
-        let restore = blocking(move || bootstrap.run(&member, quota));
-        let report = self
-            .timed(Work::Restoration(Restore::SingleNode), restore)
-            .await?;
-
-        self.publish_restore(config, report).await;
-        Ok(())
+        let restore = async {
+            let staged = blocking(move || bootstrap.stage(&member, quota)).await?;
+            self.swap_in_restore(staged, None, config).await?;
+            Ok(())
+        };
+        self.timed(Work::Restoration(Restore::SingleNode), restore)
+            .await
     }
 
     /// Records the duration and the success of an operation in the metrics.
@@ -165,11 +180,7 @@ impl Initializer {
             at: clock::now(),
             incomplete: None,
         };
-        self.publish_restore(config, report).await;
-    }
 
-    /// Leaves the report for the next heartbeat. The API server may depend on this etcd, so the start cannot wait.
-    pub(crate) async fn publish_restore(&self, config: &MemberConfig, report: RestoreReport) {
         tracing::warn!(member = %config.name, "{report}");
         if let Err(error) = self.data.record_unpublished_restore(report).await {
             tracing::warn!(

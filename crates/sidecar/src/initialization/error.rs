@@ -72,4 +72,6 @@ pub(crate) enum RestoreFailure {
     Salvage(#[source] SalvageError),
     #[error(transparent)]
     Backups(BackupsError),
+    #[error(transparent)]
+    Swap(DataError),
 }

@@ -15,9 +15,9 @@ use std::path::PathBuf;
 
 use druid_backup_core::point::Point;
 use druid_backup_core::timeline::Reason;
-use druid_common::clock;
 use druid_etcd_format::Revision;
-use druid_sidecar_core::corruption::{CorruptionReport, Repair};
+use druid_sidecar_core::backup_report::RestoreReport;
+use druid_sidecar_core::corruption::CorruptData;
 use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe};
 use druid_sidecar_core::recovery::{Instruction, MemberData, Order};
 
@@ -26,25 +26,25 @@ use crate::data::DataError;
 use crate::initialization::{InitError, Initializer, RestoreFailure};
 use crate::mounted_config::MemberConfig;
 use crate::seed::journal::Journal;
-use crate::seed::salvage::SalvageError;
 use crate::seed::wal_replay::{AppliedDatabase, ReplayOn};
 use crate::seed::{final_backup, salvage};
 
-/// What may happen to the directory that the restore moves aside.
-enum ReplacedData {
-    Keep,
-    /// The store has the data. The directories in `except` were moved aside earlier, and are kept.
-    DeleteIfSpaceIsShort {
-        except: Vec<PathBuf>,
-    },
+/// What the backup store has of the data that the order replaces.
+enum FinalBackup {
+    /// The member has no data, or no point restores it.
+    NoUndoPoint,
+    UndoPoint(Point),
+    /// The data is corrupt, and its last writes may be missing from the backup.
+    WritesMissing(CorruptData),
 }
 
-/// How the data was backed up before its replacement.
-enum FinalBackup {
-    /// The undo point, if there is one.
-    Stored(Option<Point>),
-    /// The data is corrupt. The error explains why its last writes may be missing from the backup.
-    Salvaged(Option<SalvageError>),
+impl FinalBackup {
+    fn undo_point(&self) -> Option<Point> {
+        match self {
+            Self::UndoPoint(point) => Some(*point),
+            Self::NoUndoPoint | Self::WritesMissing(_) => None,
+        }
+    }
 }
 
 impl Initializer {
@@ -55,44 +55,46 @@ impl Initializer {
     ) -> Result<Executed, InitError> {
         let mut journal = self.seed.journal(&instruction.task).await?;
         let data = self.data.member_data().await?;
-        let mut replaced_data = ReplacedData::Keep;
-        let mut unsaved_writes = None;
 
         // After a crash, the restored data may already be in place. It must not be backed up as the previous state, so
         // such an attempt keeps the undo point in the journal, and only repeats the restore.
-        if self.has_original_data(&journal).await? {
+        let backup = if self.has_original_data(&journal).await? {
             self.make_revocable(&journal).await?;
+            let Some(backup) = self.back_up(&data, config).await? else {
+                return Ok(Executed::UntilReplay);
+            };
+            journal.undo_point = backup.undo_point();
+            Some(backup)
+        } else {
+            None
+        };
 
-            match data {
-                MemberData::Nothing => {}
-                // etcd cannot apply the WAL. After a clean shutdown, the database has every write without it.
-                MemberData::Broken { .. } => {
-                    let reached = self.revision_with_wal().await?;
-                    let database = self.seed.dir.database();
-                    unsaved_writes = self.salvage_last_writes(database, reached).await?;
-                }
-                MemberData::Data { .. } => {
-                    let Some(applied) = self.apply_wal_revocably(config).await? else {
-                        return Ok(Executed::UntilReplay);
-                    };
-                    match self.back_up(applied).await? {
-                        FinalBackup::Stored(undo_point) => journal.undo_point = undo_point,
-                        FinalBackup::Salvaged(unsaved) => {
-                            journal.undo_point = None;
-                            unsaved_writes = unsaved;
-                        }
-                    }
-                    self.seed.replay.discard();
+        // The directories that were moved aside earlier are never deleted, so they are listed before the restore.
+        let (earlier_old_data, corrupt) = match backup {
+            Some(FinalBackup::UndoPoint(_)) => (self.seed.old_data().await.ok(), None),
+            Some(FinalBackup::WritesMissing(corrupt)) => (None, Some(corrupt)),
+            Some(FinalBackup::NoUndoPoint) | None => (None, None),
+        };
 
-                    if journal.undo_point.is_some()
-                        && let Ok(except) = self.seed.old_data().await
-                    {
-                        replaced_data = ReplacedData::DeleteIfSpaceIsShort { except };
-                    }
-                }
-            }
+        let report = self
+            .replace_data(instruction, &journal, corrupt, config)
+            .await?;
+        if let Some(kept) = earlier_old_data {
+            self.free_space_for_undo(config.clone(), kept).await;
         }
 
+        self.record_outcome(journal, &report).await?;
+        Ok(Executed::Completely)
+    }
+
+    /// Restores the planned point. The order is irrevocable unless the restore fails.
+    async fn replace_data(
+        &self,
+        instruction: &Instruction,
+        journal: &Journal,
+        corrupt: Option<CorruptData>,
+        config: &MemberConfig,
+    ) -> Result<RestoreReport, InitError> {
         // Both records precede the restore, because nothing else identifies the original data after a crash.
         self.seed.write_journal(journal.clone()).await?;
         self.data
@@ -100,27 +102,37 @@ impl Initializer {
             .await?;
 
         let request = restore_request(instruction, Reason::PointInTime);
-        let report = match self.restore(config, request).await {
-            Ok(report) => report,
-            Err(error) => {
-                if self.has_original_data(&journal).await? {
-                    self.make_revocable(&journal).await?;
-                }
-                return Err(error.into());
+        let restored = self.restore(request, corrupt, config).await;
+        if restored.is_err() && self.has_original_data(journal).await? {
+            self.make_revocable(journal).await?;
+        }
+        Ok(restored?)
+    }
+
+    /// Stores the writes that the backup lacks. Returns `None` if etcd must apply the WAL first.
+    async fn back_up(
+        &self,
+        data: &MemberData,
+        config: &MemberConfig,
+    ) -> Result<Option<FinalBackup>, InitError> {
+        let backup = match data {
+            MemberData::Nothing => FinalBackup::NoUndoPoint,
+            // etcd cannot apply the WAL. After a clean shutdown, the database has every write without it.
+            MemberData::Broken { .. } => {
+                let reached = self.revision_with_wal().await?;
+                self.salvage_last_writes(self.seed.dir.database(), reached)
+                    .await?
+            }
+            MemberData::Data { .. } => {
+                let Some(applied) = self.apply_wal_revocably(config).await? else {
+                    return Ok(None);
+                };
+                let backup = self.back_up_database(applied).await?;
+                self.seed.replay.discard();
+                backup
             }
         };
-
-        if let Some(cause) = unsaved_writes {
-            let repair = Repair::Restore(report.point.revision);
-            let loss = CorruptionReport::because(&cause.to_string(), repair, clock::now());
-            self.publish_corruption(loss, config).await;
-        }
-        if let ReplacedData::DeleteIfSpaceIsShort { except } = replaced_data {
-            self.free_space_for_undo(config.clone(), except).await;
-        }
-
-        self.record_outcome(journal, &report).await?;
-        Ok(Executed::Completely)
+        Ok(Some(backup))
     }
 
     /// Returns whether the data from before the order is in place. Every restore gives the data a new cluster ID.
@@ -153,7 +165,10 @@ impl Initializer {
     }
 
     /// etcd can run on a database that no restore accepts as a snapshot.
-    async fn back_up(&self, applied: AppliedDatabase) -> Result<FinalBackup, RestoreFailure> {
+    async fn back_up_database(
+        &self,
+        applied: AppliedDatabase,
+    ) -> Result<FinalBackup, RestoreFailure> {
         let (database, revision) = (applied.database.clone(), applied.revision);
         let stored = self
             .seed
@@ -161,11 +176,11 @@ impl Initializer {
             .await;
 
         match stored {
-            Ok(undo_point) => Ok(FinalBackup::Stored(undo_point)),
+            Ok(Some(point)) => Ok(FinalBackup::UndoPoint(point)),
+            Ok(None) => Ok(FinalBackup::NoUndoPoint),
             Err(error) if error.is_corruption() => {
                 tracing::warn!(%error, "the data is corrupt, so the restore cannot be undone");
-                let unsaved = self.salvage_last_writes(database, Some(revision)).await?;
-                Ok(FinalBackup::Salvaged(unsaved))
+                self.salvage_last_writes(database, Some(revision)).await
             }
             Err(error) => Err(RestoreFailure::FinalBackup(error)),
         }
@@ -183,22 +198,22 @@ impl Initializer {
         Ok(Some(reached))
     }
 
-    /// Returns why writes may be missing from the backup. Corrupt data must not block its own replacement, so the order continues
-    /// without them.
+    /// Corrupt data must not block its own replacement, so the order continues without the writes that it cannot store.
     async fn salvage_last_writes(
         &self,
         database: PathBuf,
         reached: Option<Revision>,
-    ) -> Result<Option<SalvageError>, RestoreFailure> {
+    ) -> Result<FinalBackup, RestoreFailure> {
         let stored = self.seed.blocking(move |seed, runtime| {
             salvage::store_last_writes(seed, runtime, &database, reached)
         });
 
         match stored.await {
-            Ok(()) => Ok(None),
+            Ok(()) => Ok(FinalBackup::NoUndoPoint),
             Err(error) if error.is_permanent() => {
                 tracing::error!(%error, "the last writes of the corrupt data may be missing from the backup");
-                Ok(Some(error))
+                let corrupt = CorruptData::because(&error.to_string());
+                Ok(FinalBackup::WritesMissing(corrupt))
             }
             Err(error) => Err(RestoreFailure::Salvage(error)),
         }

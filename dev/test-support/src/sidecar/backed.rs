@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::stat::Mode;
+use nix::unistd::{Pid, mkfifo};
 use serde_json::{Value, json};
 
 use super::{Pod, Pods};
@@ -168,6 +170,27 @@ pub fn kill_all(member: &mut Pod) {
     until("etcd is gone", || {
         TcpStream::connect(("127.0.0.1", member.client)).is_err()
     });
+}
+
+/// Holds a sidecar at the point where it saves a report of corrupt data, so that a test can kill it there.
+pub struct BlockedCorruptionReport(PathBuf);
+
+impl BlockedCorruptionReport {
+    /// Puts a FIFO in place of the report's temporary file. Opening it for writing waits for a reader.
+    pub fn new(member: &Pod) -> Self {
+        let fifo = member.data_dir().with_file_name("corruption_report.part");
+        mkfifo(&fifo, Mode::S_IRWXU).unwrap();
+        Self(fifo)
+    }
+
+    /// Waits until the sidecar has reached the report, and kills the pod.
+    pub fn kill_there(self, member: &mut Pod) {
+        until("the sidecar saves the report", || {
+            member.log("server").contains("corrupt data was replaced")
+        });
+        kill_all(member);
+        fs::remove_file(self.0).unwrap();
+    }
 }
 
 /// Whether a delta ends at a revision.

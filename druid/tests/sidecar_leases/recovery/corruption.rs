@@ -7,7 +7,7 @@ use druid_sidecar_core::corruption::CorruptionReport;
 use druid_sidecar_core::maintenance::LeaseAnnotation as _;
 use druid_sidecar_core::maintenance::integrity::ScanReport;
 use test_support::damage::Damage;
-use test_support::sidecar::backed::{everything, names, post};
+use test_support::sidecar::backed::{BlockedCorruptionReport, everything, names, post};
 
 use super::rewind::Single;
 use super::*;
@@ -134,6 +134,11 @@ fn restore_reports_the_writes_that_only_the_wal_of_corrupt_data_has() {
     single.execute(&json!({"task": "t", "order": "Hold"}), "holds");
     fs::write(database(single.member()), committed).unwrap();
     Damage::Page.apply(&database(single.member()));
+
+    // The report must outlast a kill of the sidecar, after which the restored data looks like any other.
+    let blocked = BlockedCorruptionReport::new(single.member());
+    single.restart_with(&restore_latest_state());
+    blocked.kill_there(single.member_mut());
     single.execute(&restore_latest_state(), "done");
 
     assert!(!has(single.member(), "only-in-the-wal"));

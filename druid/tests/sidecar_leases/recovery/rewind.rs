@@ -45,6 +45,10 @@ impl Single {
         &self.pods.members[0]
     }
 
+    pub(super) fn member_mut(&mut self) -> &mut Pod {
+        &mut self.pods.members[0]
+    }
+
     /// Kills the pod, and starts it with an instruction. `Null` withdraws the instruction.
     pub(super) fn restart_with(&mut self, instruction: &Value) {
         kill_all(&mut self.pods.members[0]);

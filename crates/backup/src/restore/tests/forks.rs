@@ -36,9 +36,14 @@ impl Fixture {
 
     fn fork(&self, target: Target, fork: &Fork<'_>) -> Result<Forked, ForkError> {
         self.source(&self.listing(), target, |source| {
-            fork::restore(&source, &identity(), fork, &self.data_dir(), &Unobserved)
+            fork::stage(&source, &identity(), fork, &self.data_dir(), &Unobserved)
         })
     }
+}
+
+fn fork_into(source: &RestoreSource<'_>, identity: &Identity, fork: &Fork<'_>, into: &DataDir) {
+    let forked = fork::stage(source, identity, fork, into, &Unobserved).unwrap();
+    forked.staged.swap_in(druid_common::clock::now()).unwrap();
 }
 
 pub(super) fn identity() -> Identity {
@@ -97,7 +102,7 @@ fn raft_index_passes_that_of_a_restore_with_a_fast_clock() {
 
     let mut timeline = fixture.listing().timeline().clone();
     let origin = timeline.record.as_mut().unwrap().origin.as_mut().unwrap();
-    assert_eq!(origin.raft_index, Some(first.restored.replayed.raft_index));
+    assert_eq!(origin.raft_index, Some(first.replayed.raft_index));
     origin.raft_index = Some(AHEAD);
     fixture.runtime.block_on(async {
         let key = timeline.record_key(&location.prefix);
@@ -118,7 +123,7 @@ fn raft_index_passes_that_of_a_restore_with_a_fast_clock() {
     });
     assert!(restored.unwrap().replayed.raft_index > AHEAD);
     let forked = backed_up().fork(at_revision(15), &fork).unwrap();
-    assert!(forked.restored.replayed.raft_index > AHEAD);
+    assert!(forked.replayed.raft_index > AHEAD);
 }
 
 #[test]
@@ -213,14 +218,7 @@ fn start_fork(
     let bumped = listing.timeline().last().unwrap().get() + REVISION_BUMP;
     let member = Member::start(fixture, release, |identity, into| {
         fixture.source(&listing, target, |source| {
-            fork::restore(
-                &source,
-                identity,
-                &to(&location, Reason::PointInTime),
-                into,
-                &Unobserved,
-            )
-            .unwrap();
+            fork_into(&source, identity, &to(&location, Reason::PointInTime), into);
         });
     });
     fixture.runtime.block_on(async {
@@ -300,7 +298,7 @@ fn credentials_that_cannot_write_records_restore_the_latest_backup_and_back_it_u
     let restore = |identity: &Identity, into: &DataDir| {
         fixture.source(&fixture.listing(), Target::Latest, |source| {
             let fork = to(&location, Reason::Restore);
-            fork::restore(&source, identity, &fork, into, &Unobserved).unwrap();
+            fork_into(&source, identity, &fork, into);
         });
     };
 

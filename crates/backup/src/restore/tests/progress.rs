@@ -68,7 +68,7 @@ fn every_stage_of_a_restore_reaches_its_total() {
     let (fixture, stages) = (large_backup(), Stages::default());
     fixture.source(&fixture.listing(), Target::Latest, |source| {
         let fork = to(source.location, Reason::Recovery);
-        fork::restore(&source, &identity(), &fork, &fixture.data_dir(), &stages).unwrap();
+        fork::stage(&source, &identity(), &fork, &fixture.data_dir(), &stages).unwrap();
     });
     assert_eq!(stages.completed(), STAGES);
 }

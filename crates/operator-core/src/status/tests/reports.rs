@@ -4,7 +4,7 @@ use druid_backup_core::point::Point;
 use druid_backup_core::timeline::{Conflict, Reason, TimelineId, TimelineStatus};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::backup_report::{self, RestoreReport};
-use druid_sidecar_core::corruption::{CorruptionReport, Repair};
+use druid_sidecar_core::corruption::{CorruptData, CorruptionReport, Repair};
 use druid_sidecar_core::initialize::LocalData;
 use serde_json::{Value, json};
 
@@ -173,7 +173,9 @@ fn each_replacement_of_corrupt_data_is_reported_once() {
     let mut inputs = backed_up();
     for (ordinal, second) in [(2, 0), (0, 10), (2, 20)] {
         let data = LocalData::Broken("page 7".to_owned());
-        let report = CorruptionReport::new(&data, Repair::Rejoin, at(second)).unwrap();
+        let report = CorruptData::of(&data)
+            .unwrap()
+            .report(Repair::Rejoin, at(second));
         lease(&mut inputs, ordinal).corruption =
             CorruptionReport::from_annotations(&annotations(&report.patch()));
 
