@@ -159,8 +159,12 @@ async fn verify(args: &Args) -> Result<(Inventory, Naming), VerifyError> {
         })
     };
     let reading = tokio::task::spawn_blocking(move || {
-        let whole = inventory::only_timeline(listing.clone(), timeline)?;
-        let mut fallback = newest.then(|| inventory::only_selected_timeline(&whole));
+        let mut fallback = if newest {
+            let whole = inventory::only_timeline(listing.clone(), timeline)?;
+            Some(inventory::only_selected_timeline(&whole))
+        } else {
+            None
+        };
         let mut listing = scope(listing)?;
         loop {
             let known = read_all(&runtime, &location, &listing, &directory)?;
