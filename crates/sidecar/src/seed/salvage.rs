@@ -86,7 +86,7 @@ pub(crate) fn store_last_writes(
     let Some(store) = &seed.store else {
         return Ok(());
     };
-    let stored = extend_timeline(seed, store, runtime, database)?;
+    let stored = extend_timeline(seed, store, runtime, database, reached)?;
 
     match reached {
         Some(last) if last <= stored => Ok(()),
@@ -104,6 +104,7 @@ fn extend_timeline(
     store: &Verifier,
     runtime: &Handle,
     database: &Path,
+    reached: Option<Revision>,
 ) -> Result<Revision, SalvageError> {
     let database = FileAt::open(database)?;
     let summary = scan_summary(&database)?;
@@ -114,8 +115,11 @@ fn extend_timeline(
 
     let listing = runtime.block_on(store.location.listing())?;
     let cluster = cluster_id(&seed.dir)?;
-    let own = own_timeline(listing.timelines(), store.writer.as_deref(), cluster)?;
-    let listing = listing.on(own);
+    let timelines = listing.timelines();
+    let current = own_timeline(timelines, store.writer.as_deref(), cluster)?;
+
+    // A restore that was interrupted before its swap has started a timeline, whose bumped revision proves nothing about this data.
+    let listing = listing.on(timelines.at_revision(current, reached.unwrap_or(revision)));
     let timeline = listing.timeline();
 
     let last_stored = timeline
