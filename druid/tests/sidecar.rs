@@ -472,10 +472,28 @@ fn invalid_flag_is_named_in_the_error() {
     }
 }
 
+#[test]
+fn three_members_without_data_form_one_cluster() {
+    for release in [V3_4_34, V3_5_27] {
+        let mut pods = Pods::new(release, 3);
+        pods.members.iter_mut().for_each(Pod::start);
+        pods.members.iter().for_each(Pod::await_ready);
+
+        until("exactly one member leads", || {
+            pods.members.iter().filter(|it| it.leads()).count() == 1
+        });
+        for member in &pods.members {
+            let log = member.log("server");
+            assert!(log.contains("action=Begin") || log.contains("action=Follow"));
+        }
+    }
+}
+
 mod timing {
     use super::*;
 
     #[test]
+    #[ignore = "benchmark: see docs/development.md"]
     fn three_members_without_data_are_given_their_configuration_within_three_seconds() {
         for release in [V3_4_34, V3_5_27] {
             let mut pods = Pods::new(release, 3);
@@ -489,15 +507,6 @@ mod timing {
                 "{release:?}: initialisation and configuration {given:?}, all ready {ready:?}"
             );
             assert!(given < Duration::from_secs(3), "{given:?}");
-            until("one leads", || pods.members.iter().any(Pod::leads));
-            let leaders = pods.members.iter().filter(|it| it.leads()).count();
-            assert_eq!(leaders, 1);
-            for member in &pods.members {
-                assert!(
-                    member.log("server").contains("action=Begin")
-                        || member.log("server").contains("action=Follow")
-                );
-            }
         }
     }
 }

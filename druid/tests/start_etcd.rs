@@ -76,6 +76,20 @@ fn a_member_is_not_ready_before_its_authentication_is_enabled() {
 }
 
 #[test]
+fn only_the_owner_can_read_the_database_and_the_configuration() {
+    for release in [V3_4_34, V3_5_27] {
+        let mut pods = Pods::new(release, 1);
+        let member = &mut pods.members[0];
+        member.start();
+        member.await_ready();
+
+        let mode = |path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+        assert_eq!(mode(member.data_dir().join("member/snap/db")), 0o600);
+        assert_eq!(mode(member.home.join("etcd.conf.yaml")), 0o600);
+    }
+}
+
+#[test]
 fn clean_shutdown_leaves_a_marker_and_selects_sanity_validation() {
     let mut pods = Pods::new(V3_5_27, 1);
     let member = &mut pods.members[0];
@@ -263,6 +277,7 @@ mod timing {
     use super::*;
 
     #[test]
+    #[ignore = "benchmark: see docs/development.md"]
     fn a_cold_start_adds_less_than_a_second_to_bare_etcd() {
         for release in [V3_4_34, V3_5_27] {
             let bare = bare(release);
@@ -273,9 +288,6 @@ mod timing {
             member.await_ready();
             let took = began.elapsed();
             println!("{release:?}: bare {bare:?}, with both programs {took:?}");
-            let mode = |path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-            assert_eq!(mode(member.data_dir().join("member/snap/db")), 0o600);
-            assert_eq!(mode(member.home.join("etcd.conf.yaml")), 0o600);
             assert!(
                 took < bare + Duration::from_secs(1),
                 "{took:?} against {bare:?}"

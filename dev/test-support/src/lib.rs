@@ -11,6 +11,7 @@
 )]
 
 pub mod ca;
+pub mod clock;
 pub mod cluster;
 pub mod damage;
 pub mod docs;

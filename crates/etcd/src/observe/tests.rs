@@ -156,7 +156,7 @@ mod timing {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: must run alone"]
+    #[ignore = "benchmark: see docs/development.md"]
     async fn observation_sends_few_requests_per_member() {
         let cluster = Cluster::start(&[Release::V3_4_34; 3]);
         let members = members(&cluster);

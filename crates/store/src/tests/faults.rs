@@ -2,10 +2,11 @@
 
 use std::io::Read as _;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::{body, every_verb, flags, noise, s3};
 use crate::flags::Provider;
@@ -14,6 +15,7 @@ use crate::read::{ObjectReader, store_error};
 use crate::timeouts::Timeouts;
 use crate::{Body, ErrorKind, Piece, Store, StoreError};
 use druid_util::backoff::Backoff;
+use test_support::clock::advance_in_steps;
 use test_support::stores::proxy::{Act, Proxy};
 use test_support::stores::{S3_SECRET, S3Server};
 use test_support::wait::until_async;
@@ -342,34 +344,31 @@ async fn listing_fails_if_a_later_page_fails() {
     }
 }
 
-mod timing {
-    use super::*;
-
-    #[tokio::test]
-    #[ignore = "tools: object store servers"]
-    async fn unresponsive_store_times_out() {
-        let server = S3Server::start();
-        let proxy = Proxy::start(&server, |_| Act::Hang).await;
-        let store = behind(&proxy, &server, SHORT).store;
-        let start = Instant::now();
-        let errors = [
-            store.list("p/").await.unwrap_err(),
-            store.head("p/a").await.unwrap_err(),
-            store.get("p/a", 0..1).await.unwrap_err(),
-            store
-                .put("p/a", body(&noise(1, 1), true))
-                .await
-                .unwrap_err(),
-            store.delete("p/a").await.unwrap_err(),
-        ];
-        for error in &errors {
-            assert!(
-                matches!(error.kind, ErrorKind::TimedOut { tries: 3, .. }),
-                "{error}"
-            );
-        }
-        let most = (SHORT * 3 + Duration::from_millis(300)) * 5;
-        assert!(start.elapsed() < most, "{:?}", start.elapsed());
-        assert_eq!(proxy.seen().len(), 3 * errors.len());
+#[tokio::test(start_paused = true)]
+#[ignore = "tools: object store servers"]
+async fn unresponsive_store_times_out() {
+    advance_in_steps();
+    let server = S3Server::start();
+    let proxy = Proxy::start(&server, |_| Act::Hang).await;
+    let store = behind(&proxy, &server, SHORT).store;
+    let start = Instant::now();
+    let errors = [
+        store.list("p/").await.unwrap_err(),
+        store.head("p/a").await.unwrap_err(),
+        store.get("p/a", 0..1).await.unwrap_err(),
+        store
+            .put("p/a", body(&noise(1, 1), true))
+            .await
+            .unwrap_err(),
+        store.delete("p/a").await.unwrap_err(),
+    ];
+    for error in &errors {
+        assert!(
+            matches!(error.kind, ErrorKind::TimedOut { tries: 3, .. }),
+            "{error}"
+        );
     }
+    let most = (SHORT * 3 + Duration::from_millis(300)) * 5;
+    assert!(start.elapsed() < most, "{:?}", start.elapsed());
+    assert_eq!(proxy.seen().len(), 3 * errors.len());
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use serde_json::json;
+use test_support::clock::advance_in_steps;
 use test_support::stores::scripted::request_lines;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -14,6 +15,7 @@ use super::*;
 use crate::local::Local;
 use crate::put::put_bytes;
 use crate::read::{ObjectReader, store_error};
+use crate::watchdog::Watchdog;
 
 const CONTENT: Bytes = Bytes::from_static(b"abc");
 const MD5_BASE64: &str = "kAFQmDzST7DWlj99KOF/cg==";
@@ -245,73 +247,70 @@ async fn an_object_is_read_past_its_listed_size() {
     }
 }
 
-mod timing {
-    use super::*;
-    use crate::watchdog::Watchdog;
+const PIECE: usize = 32 << 10;
+const PIECES: usize = 12;
 
-    const PIECE: usize = 32 << 10;
-    const PIECES: usize = 12;
+/// Serves one response, with a pause before each piece of it.
+async fn slow_server(pause: Duration) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        let (mut client, _) = listener.accept().await?;
+        let _request_length = client.read(&mut [0; 4096]).await?;
+        let head = format!(
+            "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n",
+            PIECE * PIECES
+        );
+        client.write_all(head.as_bytes()).await?;
+        for _ in 0..PIECES {
+            tokio::time::sleep(pause).await;
+            client.write_all(&vec![0; PIECE]).await?;
+        }
+        std::io::Result::Ok(())
+    });
+    url
+}
 
-    /// Serves one response, with a pause before each piece of it.
-    async fn slow_server(pause: Duration) -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        tokio::spawn(async move {
-            let (mut client, _) = listener.accept().await?;
-            let _request_length = client.read(&mut [0; 4096]).await?;
-            let head = format!(
-                "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n",
-                PIECE * PIECES
-            );
-            client.write_all(head.as_bytes()).await?;
-            for _ in 0..PIECES {
-                tokio::time::sleep(pause).await;
-                client.write_all(&vec![0; PIECE]).await?;
-            }
-            std::io::Result::Ok(())
-        });
-        url
-    }
+#[tokio::test(start_paused = true)]
+async fn a_slow_transfer_outlasts_the_timeout() {
+    advance_in_steps();
+    let timeouts = Timeouts {
+        deadline: Duration::from_secs(2),
+        tries: 1,
+        ..Timeouts::default()
+    };
+    let flags = StoreFlags {
+        endpoint: slow_server(Duration::from_millis(800)).await,
+        container: "b".to_owned(),
+        ..flags(Provider::Gcs, "p")
+    };
+    let store = flags.open_with(&Env::default(), timeouts).unwrap().store;
 
-    #[tokio::test]
-    async fn a_slow_transfer_outlasts_the_timeout() {
-        let timeouts = Timeouts {
-            deadline: Duration::from_secs(2),
-            tries: 1,
-            ..Timeouts::default()
-        };
-        let flags = StoreFlags {
-            endpoint: slow_server(Duration::from_millis(800)).await,
-            container: "b".to_owned(),
-            ..flags(Provider::Gcs, "p")
-        };
-        let store = flags.open_with(&Env::default(), timeouts).unwrap().store;
+    let job = Watchdog::new(Duration::from_secs(4));
+    let store = job.watch(store);
 
-        let job = Watchdog::new(Duration::from_secs(4));
-        let store = job.watch(store);
+    let read = job.run(store.get("p/a", 0..(PIECE * PIECES) as u64)).await;
 
-        let read = job.run(store.get("p/a", 0..(PIECE * PIECES) as u64)).await;
+    assert_eq!(read.unwrap().unwrap().len(), PIECE * PIECES);
+}
 
-        assert_eq!(read.unwrap().unwrap().len(), PIECE * PIECES);
-    }
+#[tokio::test(start_paused = true)]
+async fn a_job_continues_while_the_parts_of_its_upload_are_being_sent() {
+    advance_in_steps();
+    let server = Scripted::start(|_, before| match before {
+        0..12 => (
+            "429 Too Many Requests",
+            "retry-after: 1\r\n".to_owned(),
+            String::new(),
+        ),
+        _ => ok(""),
+    })
+    .await;
+    let job = Watchdog::new(Duration::from_secs(4));
+    let store = job.watch(server.azure().store);
+    let two_parts = Bytes::from(vec![0; 6 << 20]);
 
-    #[tokio::test]
-    async fn a_job_continues_while_the_parts_of_its_upload_are_being_sent() {
-        let server = Scripted::start(|_, before| match before {
-            0..12 => (
-                "429 Too Many Requests",
-                "retry-after: 1\r\n".to_owned(),
-                String::new(),
-            ),
-            _ => ok(""),
-        })
-        .await;
-        let job = Watchdog::new(Duration::from_secs(4));
-        let store = job.watch(server.azure().store);
-        let two_parts = Bytes::from(vec![0; 6 << 20]);
+    let uploaded = job.run(put_bytes(&*store, "p/a", two_parts)).await;
 
-        let uploaded = job.run(put_bytes(&*store, "p/a", two_parts)).await;
-
-        assert_eq!(uploaded, Ok(Ok(())));
-    }
+    assert_eq!(uploaded, Ok(Ok(())));
 }
