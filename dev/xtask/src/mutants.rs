@@ -65,7 +65,8 @@ impl Decision {
         match self {
             // The exhaustive search takes a minute per mutant, and the tests of individual rules catch the same mutants.
             Self::Upgrade => &["--lib", "--test=messages"],
-            Self::Retention => &["--lib", "retention"],
+            // The writer's scenarios collect garbage too.
+            Self::Retention => &["--lib", "--", "retention", "writer::tests"],
         }
     }
 }

@@ -1,5 +1,9 @@
 //! Tests for `retention`.
 
+mod boundaries;
+mod unusable;
+mod whole_timelines;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -22,6 +26,14 @@ fn at(second: i64) -> Timestamp {
 
 fn full(revision: i64, created: i64) -> String {
     format!("Full-00000000-{revision:08}-{created}.gz")
+}
+
+fn delta(start: i64, last: i64, created: i64) -> String {
+    format!("Incr-{start:08}-{last:08}-{created}.gz")
+}
+
+fn key(name: &str) -> Key {
+    listing(&[name.to_owned()]).snapshots()[0].key.clone()
 }
 
 fn policy(fulls: FullSnapshotPolicy, deltas: i64) -> Policy {
@@ -107,7 +119,6 @@ fn limit_counts_only_readable_full_snapshots() {
 
 #[test]
 fn expired_deltas_are_deleted_newest_first_before_full_snapshots() {
-    let delta = |start: i64, last: i64, at: i64| format!("Incr-{start:08}-{last:08}-{at}.gz");
     let names = vec![
         delta(2, 9, MONDAY),
         full(10, MONDAY + 10),
