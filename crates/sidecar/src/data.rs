@@ -1,6 +1,6 @@
 //! Asynchronous access to the member's data directory, and to the records on its volume.
 //!
-//! **Invariant:** nothing in this module deletes etcd's keys. [`DataVolume::move_aside`] and [`DataVolume::rebuild`]
+//! **Invariant:** nothing in this module deletes etcd's keys. [`DataVolume::move_aside`] and [`DataVolume::swap_in`]
 //! keep the old directory under another name. [`DataVolume::clear_removal_marks`] and
 //! [`DataVolume::make_single_member`] change the membership in place. The latter also commits the entire WAL, so etcd then
 //! applies entries that no quorum may have accepted, including deletions.
