@@ -805,6 +805,21 @@ fn rollback_ignores_hold_last() {
 }
 
 #[test]
+fn no_member_restarts_until_the_platform_is_prepared() {
+    let mut seen = seen(OLD);
+    seen.template = MemberTemplate::plain(NEW);
+    let record = ready(OLD, NEW);
+    let what = "the image is being pulled".to_owned();
+
+    seen.preparing = Some(what.clone());
+    let waiting = step(&want(NEW), &record, &seen);
+    assert_eq!(why(&waiting), &WaitReason::Preparing(what));
+
+    seen.preparing = None;
+    assert_eq!(step(&want(NEW), &record, &seen), restart(3, 1));
+}
+
+#[test]
 fn followers_restart_first_and_the_first_updated_becomes_leader() {
     let mut seen = seen(OLD);
     seen.template = MemberTemplate::plain(NEW);
