@@ -29,6 +29,8 @@ pub(crate) struct Mutants {
 enum Decision {
     /// The upgrade, with its preflight checks, versions and hash comparison
     Upgrade,
+    /// Only the order in which members restart, which takes minutes
+    Order,
     /// The snapshots that garbage collection keeps
     Retention,
 }
@@ -41,6 +43,7 @@ impl Decision {
                 "crates/upgrade/src/preflight.rs",
                 "crates/upgrade/src/etcd/{version,hashkv}.rs",
             ],
+            Self::Order => &["crates/upgrade/src/order.rs"],
             Self::Retention => &[
                 "crates/backup-core/src/retention.rs",
                 "crates/backup-core/src/retention/*.rs",
@@ -51,11 +54,13 @@ impl Decision {
     /// Returns the flags of cargo-mutants that select the packages.
     fn packages(self) -> &'static [&'static str] {
         match self {
-            // The messages of a decision are tested with the operator's.
+            // The messages of a decision are tested with the operator's. `--test-package` would not apply to the run without
+            // a mutant.
             Self::Upgrade => &[
                 "--package=druid-upgrade",
-                "--test-package=druid-operator-core,druid-upgrade",
+                "--cargo-arg=--package=druid-operator-core",
             ],
+            Self::Order => &["--package=druid-upgrade"],
             Self::Retention => &["--package=druid-backup-core"],
         }
     }
@@ -65,6 +70,7 @@ impl Decision {
         match self {
             // The exhaustive search takes a minute per mutant, and the tests of individual rules catch the same mutants.
             Self::Upgrade => &["--lib", "--test=messages"],
+            Self::Order => &["--lib"],
             // The writer's scenarios collect garbage too.
             Self::Retention => &["--lib", "--", "retention", "writer::tests"],
         }
