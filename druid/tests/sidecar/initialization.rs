@@ -326,12 +326,7 @@ fn corrupt_wal_loses_no_write_with_an_older_backup_or_none() {
 
 #[test]
 fn repair_of_corrupt_data_is_reported_after_a_kill_of_the_sidecar() {
-    let damage_database = |member: &Pod| {
-        fs::write(member.data_dir().join("member/snap/db"), vec![7; 40_000]).unwrap();
-    };
-    let cases: [(fn(&Pod), &str); 2] = [(damage, "WalRebuild"), (damage_database, "Restore")];
-
-    for (corrupt, repair) in cases {
+    for repair in ["WalRebuild", "Restore"] {
         let mut pods = with_store(V3_5_27, &[]);
         let member = &mut pods.members[0];
         member.start();
@@ -341,7 +336,11 @@ fn repair_of_corrupt_data_is_reported_after_a_kill_of_the_sidecar() {
             put(member, &format!("k{n}"), "acknowledged");
         }
         kill_all(member);
-        corrupt(member);
+        if repair == "WalRebuild" {
+            damage(member);
+        } else {
+            fs::write(member.data_dir().join("member/snap/db"), vec![7; 40_000]).unwrap();
+        }
 
         let blocked = BlockedCorruptionReport::new(member);
         member.start();
