@@ -131,15 +131,13 @@ fn failed_fork_keeps_the_data_directory_and_can_be_repeated() {
     let (fixture, clone) = (backed_up(), Fixture::new());
     let location = clone.location();
     let fork = to(&location, Reason::Clone);
-    fixture
-        .fork(
-            at_revision(12),
-            &Fork {
-                destination: None,
-                ..fork.clone()
-            },
-        )
-        .unwrap();
+    let without_store = Fork {
+        destination: None,
+        ..fork.clone()
+    };
+    fixture.source(&fixture.listing(), at_revision(12), |source| {
+        fork_into(&source, &identity(), &without_store, &fixture.data_dir());
+    });
     let database = || fs::read(fixture.data_dir().database()).unwrap();
     let before = database();
     let failure = |target, fork: &Fork<'_>| {
