@@ -118,11 +118,14 @@ fn the_report_shows_a_crash_and_a_quorum_loss() {
     ns.ready("main", &ns.spec("main"));
     let mut server = ApiServer::start(&ns, "main", None, WRITES_PER_SECOND);
 
-    // A member that crashes is still in the Service when its clients reconnect.
+    // The Service selects a member at random, so a connection is certain to be refused only if all of them crash.
     let crash = server.measure(|| {
-        ns.signal_etcd("main-0", Signal::SIGKILL);
-        eventually("main-0 has restarted", || {
-            (ns.pods("main")["main-0"].restarts > 0).then_some(())
+        for pod in ["main-0", "main-1", "main-2"] {
+            ns.signal_etcd(pod, Signal::SIGKILL);
+        }
+        eventually("all members have restarted", || {
+            let pods = ns.pods("main");
+            pods.values().all(|pod| pod.restarts > 0).then_some(())
         });
         ns.await_ready("main");
     });
