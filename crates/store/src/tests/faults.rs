@@ -352,16 +352,8 @@ async fn unresponsive_store_times_out() {
     let proxy = Proxy::start(&server, |_| Act::Hang).await;
     let store = behind(&proxy, &server, SHORT).store;
     let start = Instant::now();
-    let errors = [
-        store.list("p/").await.unwrap_err(),
-        store.head("p/a").await.unwrap_err(),
-        store.get("p/a", 0..1).await.unwrap_err(),
-        store
-            .put("p/a", body(&noise(1, 1), true))
-            .await
-            .unwrap_err(),
-        store.delete("p/a").await.unwrap_err(),
-    ];
+    let mut errors = Vec::from(every_verb(&*store).await);
+    errors.push(store.head("p/a").await.unwrap_err());
     for error in &errors {
         assert!(
             matches!(error.kind, ErrorKind::TimedOut { tries: 3, .. }),
