@@ -83,7 +83,7 @@ impl StoreBackups {
         blocking(move || Ok(backups.compare(&runtime, &listing, &local, hold)?)).await
     }
 
-    /// Restores on a new timeline. The old data directory is moved aside only once the new one is backed up.
+    /// Builds a restored data directory, and backs it up on a new timeline. The old data directory is unchanged.
     pub(crate) async fn stage_restore(
         &self,
         member: RestoredMember,
