@@ -25,6 +25,7 @@
 //! All operations block. Only one process may change a directory, and only while etcd is stopped.
 
 pub(crate) mod build;
+mod corruption_records;
 mod database;
 pub mod destination;
 pub mod inspect;

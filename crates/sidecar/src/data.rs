@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::{fs, io};
+use std::{fmt, fs, io};
 
 use druid_common::clock;
 use druid_etcd::data_dir::inspect::{MembershipHistory, RaftStateError};
@@ -22,7 +22,7 @@ use druid_etcd_format::data_dir::ClusterId;
 use druid_etcd_format::data_dir::summary::DataSummary;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::continuity::LocalHistory;
-use druid_sidecar_core::corruption::CorruptionReport;
+use druid_sidecar_core::corruption::{CorruptData, CorruptionReport};
 use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe, VolumeOwner};
 use druid_sidecar_core::recovery::{MemberData, OrderRecord};
 use druid_sidecar_core::replaced_objects::LeaseIdentity;
@@ -199,7 +199,11 @@ impl DataVolume {
     /// Moves the directory aside if it exists, and returns its new path.
     pub(crate) async fn move_aside(&self) -> Result<Option<PathBuf>, DataError> {
         let now = clock::now();
-        self.run(move |dir| dir.move_aside(now)).await
+        self.run(move |dir| {
+            warn_if_unsaved(dir.preserve_corruption_report());
+            dir.move_aside(now)
+        })
+        .await
     }
 
     /// Builds a replacement that has the same database and a new WAL.
@@ -207,22 +211,24 @@ impl DataVolume {
         self.run(DataDir::stage_rebuild).await
     }
 
-    /// Replaces the data directory, and returns the new path of the old one, if there was one. The report of a restore
-    /// becomes part of the new directory, so no crash separates the two.
+    /// Replaces the data directory, and returns the new path of the old one, if there was one. The reports become part
+    /// of the new directory, so they exist exactly if the swap has happened.
     pub(crate) async fn swap_in(
         &self,
         staged: StagedDataDir,
         restore: Option<&RestoreReport>,
+        corruption: Option<CorruptionReport>,
     ) -> Result<Option<PathBuf>, DataError> {
-        let report = restore.map(|report| serde_json::json!(report).to_string());
+        let restore = restore.map(|report| serde_json::json!(report).to_string());
         let now = clock::now();
 
-        self.run(move |_| {
-            // A full volume must not fail a restore that is complete.
-            if let Some(json) = report
-                && let Err(error) = staged.add_file(RESTORE_REPORT, json.as_bytes())
-            {
-                tracing::warn!(%error, "saving the restore report failed");
+        self.run(move |dir| {
+            warn_if_unsaved(dir.preserve_corruption_report());
+            if let Some(json) = restore {
+                warn_if_unsaved(staged.add_file(RESTORE_REPORT, json.as_bytes()));
+            }
+            if let Some(report) = corruption {
+                warn_if_unsaved(staged.add_corruption_report(&report));
             }
             staged.swap_in(now)
         })
@@ -322,9 +328,29 @@ impl DataVolume {
         self.run(move |dir| dir.record_corruption(&report)).await
     }
 
+    /// Returns the corrupt data that an incomplete join has begun to replace, if the record is readable.
+    pub(crate) async fn unrepaired_corruption(&self) -> Option<CorruptData> {
+        self.run(DataDir::unrepaired_corruption).await.ok()?
+    }
+
+    pub(crate) async fn record_unrepaired_corruption(
+        &self,
+        corrupt: Option<CorruptData>,
+    ) -> Result<(), DataError> {
+        self.run(move |dir| dir.record_unrepaired_corruption(corrupt.as_ref()))
+            .await
+    }
+
     /// Makes `start-etcd` stop the etcd that runs on the data.
     pub(crate) async fn fence(&self) -> Result<(), DataError> {
         self.run(|dir| fs::write(dir.file(fence::MARKER), "")).await
+    }
+}
+
+/// A report that cannot be saved, as on a full volume, must not keep the member down. The log has its content too.
+pub(crate) fn warn_if_unsaved(saved: Result<(), impl fmt::Display>) {
+    if let Err(error) = saved {
+        tracing::warn!(%error, "saving a report on the volume failed");
     }
 }
 
@@ -368,7 +394,77 @@ fn member_data(dir: &DataDir) -> Result<MemberData, DataDirError> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+
+    use druid_etcd_format::data_dir::InitialCluster;
+    use druid_sidecar_core::corruption::Repair;
+
     use super::*;
+
+    fn stage(data: &DataVolume) -> StagedDataDir {
+        let url = "http://127.0.0.1:1";
+        let cluster = InitialCluster::parse(&format!("m0={url}"), "token").unwrap();
+        let identity = cluster.member(&"m0".into(), url).unwrap();
+
+        let building = data.dir.begin().unwrap();
+        building.database().write_all(b"data").unwrap();
+        building.finish(&identity).unwrap()
+    }
+
+    fn report(cause: &str) -> CorruptionReport {
+        CorruptData::because(cause).report(Repair::WalRebuild, clock::now())
+    }
+
+    /// Returns a volume whose data has replaced corrupt data, and the report of that.
+    async fn repaired_volume(parent: &tempfile::TempDir) -> (DataVolume, CorruptionReport) {
+        let dir = DataDir::new(&parent.path().join("new.etcd")).unwrap();
+        let data = DataVolume::new(dir, None);
+        let first = report("first");
+
+        let swap = data.swap_in(stage(&data), None, Some(first.clone()));
+        swap.await.unwrap();
+        (data, first)
+    }
+
+    #[tokio::test]
+    async fn failed_swap_reports_no_replacement() {
+        let parent = tempfile::tempdir().unwrap();
+        let (data, first) = repaired_volume(&parent).await;
+
+        let database = fs::File::open(data.dir.database()).unwrap();
+        database.lock().unwrap();
+        let swap = data.swap_in(stage(&data), None, Some(report("second")));
+
+        assert!(swap.await.is_err());
+        assert_eq!(data.corruption_report().await, Some(first));
+    }
+
+    #[tokio::test]
+    async fn corruption_report_outlasts_its_directory_until_a_newer_one_exists() {
+        let parent = tempfile::tempdir().unwrap();
+        let (data, first) = repaired_volume(&parent).await;
+
+        data.swap_in(stage(&data), None, None).await.unwrap();
+        assert_eq!(data.corruption_report().await, Some(first));
+
+        let second = Some(report("second"));
+        let swap = data.swap_in(stage(&data), None, second.clone());
+        swap.await.unwrap();
+        assert_eq!(data.corruption_report().await, second);
+
+        data.move_aside().await.unwrap();
+        assert_eq!(data.corruption_report().await, second);
+    }
+
+    #[tokio::test]
+    async fn report_that_cannot_be_saved_does_not_fail_the_swap() {
+        let parent = tempfile::tempdir().unwrap();
+        let (data, _) = repaired_volume(&parent).await;
+        fs::create_dir(parent.path().join("corruption_report.part")).unwrap();
+
+        let old_data = data.swap_in(stage(&data), None, None).await.unwrap();
+        assert!(old_data.is_some());
+    }
 
     #[tokio::test]
     async fn a_panic_and_a_full_disk_are_different_errors() {

@@ -14,7 +14,9 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 use test_support::etcd::Release;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
-use test_support::sidecar::backed::{ask, call, everything, kill_all, names, put, try_call};
+use test_support::sidecar::backed::{
+    BlockedCorruptionReport, ask, call, everything, kill_all, names, put, try_call,
+};
 use test_support::sidecar::{Pod, Pods, get};
 use test_support::wait::until;
 
@@ -467,10 +469,18 @@ fn member_with_a_store_and_a_corrupt_wal_rejoins() {
     fill(&pods.members[2], "k", 10);
     kill_all(&mut pods.members[2]);
     back_up(&pods.members);
-    damage(&pods.members[2]);
-    pods.members[2].start();
-    await_rejoin(&pods.members[2], 1);
-    await_annotation(&leases, &pods.members[2].name, corruption::REPORT, "Rejoin");
+    let member = &mut pods.members[2];
+    damage(member);
+
+    // The report follows the join, which could have failed. The next attempt finds no corrupt data, but still reports it.
+    let blocked = BlockedCorruptionReport::new(member);
+    member.start();
+    blocked.kill_there(member);
+    assert!(member.log("server").contains("joined as a learner"));
+
+    member.start();
+    await_rejoin(member, 1);
+    await_annotation(&leases, &member.name, corruption::REPORT, "Rejoin");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use super::histories::{await_annotation, lose_volume};
 use super::leases::Leases;
 use test_support::etcd::Release::V3_5_27;
 use test_support::sidecar::backed::{
-    BlockedCorruptionReport, ask, await_based, call, kill_all, names, put, with_store,
+    ask, await_based, call, kill_after_repair, kill_all, names, put, with_store,
 };
 use test_support::sidecar::{Pod, Pods, get};
 use test_support::wait::until;
@@ -342,13 +342,12 @@ fn repair_of_corrupt_data_is_reported_after_a_kill_of_the_sidecar() {
             fs::write(member.data_dir().join("member/snap/db"), vec![7; 40_000]).unwrap();
         }
 
-        let blocked = BlockedCorruptionReport::new(member);
         member.start();
-        blocked.kill_there(member);
+        kill_after_repair(member);
         member.start();
         member.await_ready();
 
-        let report = member.data_dir().with_file_name("corruption_report");
+        let report = member.data_dir().join("member/corruption_report");
         let report = fs::read_to_string(report).unwrap();
         assert!(report.contains(repair), "{report}");
     }

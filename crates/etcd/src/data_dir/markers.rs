@@ -1,10 +1,9 @@
-//! What a volume records about recoveries, moves, corruption and its member Lease. The files are next to the data
-//! directory, so they outlast a rejoin.
+//! What a volume records about recoveries, moves and its member Lease. The files are next to the data directory, so
+//! they outlast a rejoin.
 
 use std::fs;
 
 use druid_sidecar_core::continuity::TaskHold;
-use druid_sidecar_core::corruption::CorruptionReport;
 use druid_sidecar_core::recovery::OrderRecord;
 use druid_sidecar_core::shared::VolumeRecord;
 use jiff::Timestamp;
@@ -21,8 +20,6 @@ const RELEASED: &str = "released";
 const SHARED: &str = "shared";
 /// The file that contains the UID of the member Lease with which etcd last ran.
 const LEASE_UID: &str = "lease_uid";
-/// The file that describes the last corrupt data that the member has replaced.
-const CORRUPTION: &str = "corruption_report";
 
 impl DataDir {
     /// Returns the last order that was started or completed. An invalid file counts as no order, because it is safe to
@@ -114,26 +111,15 @@ impl DataDir {
         }
     }
 
-    /// Returns the last report of replaced corrupt data. An invalid file counts as no report.
-    pub fn corruption_report(&self) -> Result<Option<CorruptionReport>, DataDirError> {
-        Ok(self
-            .read_record(CORRUPTION)?
-            .and_then(|text| serde_json::from_str(&text).ok()))
-    }
-
-    pub fn record_corruption(&self, report: &CorruptionReport) -> Result<(), DataDirError> {
-        self.write(CORRUPTION, &serde_json::json!(report).to_string())
-    }
-
-    fn read_record(&self, name: &str) -> Result<Option<String>, DataDirError> {
+    pub(super) fn read_record(&self, name: &str) -> Result<Option<String>, DataDirError> {
         records::read(&self.parent, name)
     }
 
-    fn remove_record(&self, name: &str) -> Result<(), DataDirError> {
+    pub(super) fn remove_record(&self, name: &str) -> Result<(), DataDirError> {
         records::remove(&self.parent, name)
     }
 
-    fn write(&self, name: &str, text: &str) -> Result<(), DataDirError> {
+    pub(super) fn write(&self, name: &str, text: &str) -> Result<(), DataDirError> {
         fs::create_dir_all(&self.parent).map_err(DataDirError::io(&self.parent))?;
         records::write(&self.parent, name, text)
     }

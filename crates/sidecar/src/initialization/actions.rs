@@ -13,14 +13,14 @@ use druid_backup_core::point::Point;
 use druid_backup_core::timeline::{Reason, TimelineId};
 use druid_common::clock;
 use druid_sidecar_core::backup_report::RestoreReport;
-use druid_sidecar_core::corruption::{CorruptData, Repair};
+use druid_sidecar_core::corruption::CorruptData;
 use druid_sidecar_core::initialize::{Action, LocalData, OnDemand, Probe};
 use druid_sidecar_core::metrics::{Restore, Work};
 
 use super::{InitError, Initializer, RestoreFailure};
 use crate::blocking::blocking;
 use crate::bootstrap::BootstrapError;
-use crate::data::DataError;
+use crate::data::{DataError, warn_if_unsaved};
 use crate::mounted_config::MemberConfig;
 use crate::restorer::{RestoreRequest, RestoredMember};
 
@@ -34,10 +34,8 @@ impl Initializer {
     ) -> Result<(), InitError> {
         self.members.expect_list(action.joins());
 
-        // A join can fail after it has moved the data aside, and the next attempt then finds no corruption.
         if action.joins() {
-            self.report_corruption(corrupt.clone(), Repair::Rejoin, config)
-                .await;
+            self.begin_repair_by_join(corrupt.clone()).await;
         }
 
         match action {
@@ -60,6 +58,8 @@ impl Initializer {
                     .await?;
             }
         }
+
+        self.end_repair(action, config).await;
         Ok(())
     }
 
@@ -115,6 +115,9 @@ impl Initializer {
         if let Ok(LocalData::Readable { database, .. }) = self.data.inspect(&[]).await {
             request.seen = request.seen.max(database);
         }
+
+        // A join may have moved corrupt data aside before the cluster lost its quorum.
+        let corrupt = corrupt.or(self.data.unrepaired_corruption().await);
 
         let restore = async {
             let staged = backups
@@ -182,11 +185,6 @@ impl Initializer {
         };
 
         tracing::warn!(member = %config.name, "{report}");
-        if let Err(error) = self.data.record_unpublished_restore(report).await {
-            tracing::warn!(
-                error = error.to_string(),
-                "saving the restore report failed"
-            );
-        }
+        warn_if_unsaved(self.data.record_unpublished_restore(report).await);
     }
 }

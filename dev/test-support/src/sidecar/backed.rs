@@ -172,7 +172,15 @@ pub fn kill_all(member: &mut Pod) {
     });
 }
 
-/// Holds a sidecar at the point where it saves a report of corrupt data, so that a test can kill it there.
+/// Kills the pod as soon as its sidecar has replaced corrupt data.
+pub fn kill_after_repair(member: &mut Pod) {
+    until("the corrupt data is replaced", || {
+        member.log("server").contains("corrupt data was replaced")
+    });
+    kill_all(member);
+}
+
+/// Holds a sidecar at the point where it reports a join that has replaced corrupt data, so that a test can kill it there.
 pub struct BlockedCorruptionReport(PathBuf);
 
 impl BlockedCorruptionReport {
@@ -185,10 +193,7 @@ impl BlockedCorruptionReport {
 
     /// Waits until the sidecar has reached the report, and kills the pod.
     pub fn kill_there(self, member: &mut Pod) {
-        until("the sidecar saves the report", || {
-            member.log("server").contains("corrupt data was replaced")
-        });
-        kill_all(member);
+        kill_after_repair(member);
         fs::remove_file(self.0).unwrap();
     }
 }

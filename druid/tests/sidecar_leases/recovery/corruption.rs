@@ -7,7 +7,7 @@ use druid_sidecar_core::corruption::CorruptionReport;
 use druid_sidecar_core::maintenance::LeaseAnnotation as _;
 use druid_sidecar_core::maintenance::integrity::ScanReport;
 use test_support::damage::Damage;
-use test_support::sidecar::backed::{BlockedCorruptionReport, everything, names, post};
+use test_support::sidecar::backed::{everything, kill_after_repair, names, post};
 
 use super::rewind::Single;
 use super::*;
@@ -136,9 +136,8 @@ fn restore_reports_the_writes_that_only_the_wal_of_corrupt_data_has() {
     Damage::Page.apply(&database(single.member()));
 
     // The report must outlast a kill of the sidecar, after which the restored data looks like any other.
-    let blocked = BlockedCorruptionReport::new(single.member());
     single.restart_with(&restore_latest_state());
-    blocked.kill_there(single.member_mut());
+    kill_after_repair(single.member_mut());
     single.execute(&restore_latest_state(), "done");
 
     assert!(!has(single.member(), "only-in-the-wal"));
