@@ -2,6 +2,7 @@
 
 mod create;
 mod etcd_druid_crds;
+mod proxies;
 mod switch_back;
 
 use std::io::{BufRead as _, BufReader, Write as _};

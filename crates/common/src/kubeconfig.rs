@@ -1,5 +1,8 @@
-//! Describes kubeconfig and authentication errors without leaking secrets. The messages of `kube` quote the file and
-//! the output of credential plugins, which contain keys and tokens.
+//! Connects to the API server of a kubeconfig, and describes errors without leaking secrets. The messages of `kube` quote
+//! the file and the output of credential plugins, which contain keys and tokens.
+
+mod proxy;
+mod route;
 
 use std::error::Error;
 use std::iter::successors;
@@ -10,10 +13,12 @@ use kube::client::AuthError;
 use kube::config::{KubeconfigError, LoadDataError};
 
 use crate::text;
+pub use proxy::InvalidProxy;
+pub use route::{ApiRoute, ApiService, RouteError};
 
 /// Trims and validates the bearer token. A token read from a file often ends with a newline, and `kube` panics on a
 /// token that is not a valid header value.
-pub fn with_valid_token(mut config: Config) -> Result<Config, kube::Error> {
+fn with_valid_token(mut config: Config) -> Result<Config, kube::Error> {
     let user = serde_json::to_value(&config.auth_info).map_err(kube::Error::SerdeError)?;
     if let Some(token) = user["token"].as_str().map(str::trim) {
         HeaderValue::from_str(token)
@@ -44,6 +49,10 @@ pub fn why(error: &(dyn Error + 'static)) -> String {
 fn redacted_message(error: &(dyn Error + 'static)) -> Option<String> {
     if let Some(error) = error.downcast_ref::<AuthError>() {
         return redacted_auth_message(error);
+    }
+    // A transparent error is not the source of its wrapper.
+    if let Some(RouteError::Kubeconfig(error)) = error.downcast_ref() {
+        return redacted_message(error);
     }
     let of = |what: &str, error: &LoadDataError| match error {
         LoadDataError::DecodeBase64(_) => format!("the {what} is not valid base64"),
@@ -94,7 +103,7 @@ fn redacted_auth_message(error: &AuthError) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use kube::config::{KubeConfigOptions, Kubeconfig};
+    use kube::config::Kubeconfig;
 
     use super::*;
 
@@ -122,9 +131,7 @@ mod tests {
         ] {
             let client = async {
                 let file = Kubeconfig::from_yaml(&file(&user))?;
-                let options = KubeConfigOptions::default();
-                let config = Config::from_custom_kubeconfig(file, &options).await?;
-                kube::Client::try_from(with_valid_token(config)?)?;
+                ApiRoute::from_kubeconfig(&file)?.client_builder()?;
                 Ok::<_, Box<dyn Error>>(())
             };
             let why = why(&*client.await.unwrap_err());

@@ -5,4 +5,4 @@ mod client;
 #[cfg(feature = "full")]
 pub mod serve;
 
-pub use client::{HttpClient, HttpError, HttpResponse, Trust, UnixConnector};
+pub use client::{HttpClient, HttpError, HttpResponse, Trust, UnixConnector, tcp_connector};

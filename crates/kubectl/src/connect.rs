@@ -4,8 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use druid_common::kubeconfig::with_valid_token;
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use druid_common::kubeconfig::{ApiRoute, RouteError};
+use kube::client::ClientBuilder;
+use kube::config::Kubeconfig;
 use kube::{Client, Config};
 
 use super::error::KubectlError;
@@ -39,7 +40,7 @@ pub(super) struct Cluster {
     pub(super) client: Client,
     pub(super) server: String,
     pub(super) namespace: String,
-    config: Config,
+    route: ApiRoute,
 }
 
 impl Cluster {
@@ -53,7 +54,7 @@ impl Cluster {
 
     /// Returns this connection for the namespace of the kubeconfig context, regardless of `-n`.
     pub(super) fn at_context_namespace(&self) -> Self {
-        self.at(&self.config.default_namespace)
+        self.at(&self.route.config.default_namespace)
     }
 
     /// Returns this connection for the Etcd's namespace, and the Etcd's name.
@@ -66,16 +67,16 @@ impl Cluster {
     /// Returns a client for proxied requests. It does not retry, because 503 is the normal response of a follower's
     /// sidecar. The caller sets the timeout.
     pub(super) async fn direct(&self) -> Result<Client, KubectlError> {
-        let mut config = self.config.clone();
-        config.default_retry = false;
-        config.read_timeout = None;
-        login(config, &self.server).await
+        let mut route = self.route.clone();
+        route.config.default_retry = false;
+        route.config.read_timeout = None;
+        login(route, &self.server).await
     }
 }
 
 /// Creates the client on a blocking thread, because that may run a credential plugin.
-async fn login(config: Config, server: &str) -> Result<Client, KubectlError> {
-    let login = tokio::task::spawn_blocking(|| Client::try_from(with_valid_token(config)?));
+async fn login(route: ApiRoute, server: &str) -> Result<Client, KubectlError> {
+    let login = tokio::task::spawn_blocking(|| route.client_builder().map(ClientBuilder::build));
     match tokio::time::timeout(LOGIN_TIMEOUT, login).await {
         Ok(Ok(Ok(client))) => Ok(client),
         Ok(Ok(Err(source))) => Err(KubectlError::Login {
@@ -99,9 +100,10 @@ impl Connection {
 
     /// Reads the kubeconfig and logs in.
     pub(super) async fn open(&self) -> Result<Cluster, KubectlError> {
-        let mut config = tokio::time::timeout(LOGIN_TIMEOUT, self.config())
+        let mut route = tokio::time::timeout(LOGIN_TIMEOUT, self.route())
             .await
             .map_err(|_| KubectlError::LoginDeadline(LOGIN_TIMEOUT))??;
+        let config = &mut route.config;
         config.connect_timeout = Some(DEADLINE);
         config.read_timeout = Some(IDLE_TIMEOUT);
         config.write_timeout = Some(IDLE_TIMEOUT);
@@ -110,16 +112,16 @@ impl Connection {
         let server = server.trim_end_matches('/').to_owned();
         let chosen = self.namespace.clone().filter(|it| !it.is_empty());
         let namespace = chosen.unwrap_or_else(|| config.default_namespace.clone());
-        let client = login(config.clone(), &server).await?;
+        let client = login(route.clone(), &server).await?;
         Ok(Cluster {
             client,
             server,
             namespace,
-            config,
+            route,
         })
     }
 
-    async fn config(&self) -> Result<Config, KubectlError> {
+    async fn route(&self) -> Result<ApiRoute, KubectlError> {
         let named = self.kubeconfig.clone();
         let read = tokio::task::spawn_blocking(move || read(named.as_deref()));
         let read = read
@@ -131,7 +133,8 @@ impl Connection {
                 if std::env::var_os("KUBERNETES_SERVICE_HOST").is_none() {
                     return Err(KubectlError::NoKubeconfig { searched });
                 }
-                return Config::incluster().map_err(KubectlError::InCluster);
+                let config = Config::incluster().map_err(KubectlError::InCluster)?;
+                return Ok(ApiRoute::in_cluster(config));
             }
         };
         let contexts = kubeconfig.contexts.iter().map(|it| it.name.clone());
@@ -144,13 +147,12 @@ impl Connection {
             return Err(KubectlError::NoContext { name, contexts });
         }
         kubeconfig.current_context = Some(name);
-        let options = KubeConfigOptions::default();
-        let found = Config::from_custom_kubeconfig(kubeconfig, &options).await;
-        let mut config = found.map_err(KubectlError::Kubeconfig)?;
-        if config.default_namespace.is_empty() {
-            "default".clone_into(&mut config.default_namespace);
-        }
-        Ok(config)
+        ApiRoute::from_kubeconfig(&kubeconfig).map_err(|error| match error {
+            RouteError::Proxy(invalid) => KubectlError::Proxy(invalid),
+            RouteError::Kubeconfig(_) | RouteError::InvalidCa { .. } => {
+                KubectlError::Kubeconfig(error)
+            }
+        })
     }
 }
 
@@ -178,7 +180,7 @@ fn read(named: Option<&Path>) -> Result<Read, KubectlError> {
         .try_fold(Kubeconfig::default(), |all, file| {
             all.merge(Kubeconfig::read_from(file)?)
         });
-    let merged = merged.map_err(KubectlError::Kubeconfig)?;
+    let merged = merged.map_err(|error| KubectlError::Kubeconfig(error.into()))?;
     Ok(Read::Kubeconfig(Box::new(merged)))
 }
 

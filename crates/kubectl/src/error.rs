@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use druid_common::kubeconfig::why;
+use druid_common::kubeconfig::{InvalidProxy, RouteError, why};
 use druid_etcd::members::MembersError;
 use druid_upgrade::problem::Diagnostic as _;
-use kube::config::{InClusterError, KubeconfigError};
+use kube::config::InClusterError;
 use thiserror::Error;
 
 use crate::logic::query::problem::QueryProblem;
@@ -20,7 +20,9 @@ pub(super) enum KubectlError {
     )]
     NoKubeconfig { searched: Vec<PathBuf> },
     #[error("invalid kubeconfig: {}; correct it, or specify another with --kubeconfig", why(.0))]
-    Kubeconfig(KubeconfigError),
+    Kubeconfig(RouteError),
+    #[error(transparent)]
+    Proxy(InvalidProxy),
     #[error("the kubeconfig has no context {name:?}; {}", choices(contexts))]
     NoContext { name: String, contexts: Vec<String> },
     #[error(
@@ -76,7 +78,8 @@ pub(super) enum KubectlError {
     #[error("loading the kubeconfig and logging in timed out after {} s", .0.as_secs())]
     LoginDeadline(Duration),
     #[error(
-        "cannot {what}: the API server {server} is unreachable ({}); check the server in the kubeconfig",
+        "cannot {what}: the API server {server} is unreachable ({}); check the server and any proxy, in the kubeconfig and in \
+         HTTPS_PROXY",
         why(&**source)
     )]
     Unreachable {
@@ -191,6 +194,7 @@ impl KubectlError {
             | Self::Kubeconfig(_)
             | Self::NoContext { .. }
             | Self::NoCurrentContext { .. }
+            | Self::Proxy(_)
             | Self::InCluster(_)
             | Self::Login { .. }
             | Self::LoginDeadline(_)

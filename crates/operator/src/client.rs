@@ -3,10 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use druid_common::kubeconfig::{why, with_valid_token};
+use druid_common::kubeconfig::{ApiRoute, RouteError, why};
 use druid_operator_core::config::Client as Limits;
-use kube::client::ClientBuilder;
-use kube::config::{InClusterError, KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::config::{InClusterError, Kubeconfig};
 use kube::{Client, Config};
 use thiserror::Error;
 use tower::limit::RateLimitLayer;
@@ -16,12 +15,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Error)]
 pub(super) enum ClientError {
     #[error("--kubeconfig {}: {}", path.display(), why(source))]
-    File {
-        path: PathBuf,
-        source: KubeconfigError,
-    },
+    File { path: PathBuf, source: RouteError },
     #[error("KUBECONFIG: {}", why(.0))]
-    Environment(KubeconfigError),
+    Environment(RouteError),
     #[error(
         "no in-cluster configuration ({0}); outside a pod, specify a kubeconfig with --kubeconfig or KUBECONFIG"
     )]
@@ -39,40 +35,44 @@ pub(super) struct Clients {
 }
 
 /// Creates the clients from `--kubeconfig`, `KUBECONFIG` or the in-cluster configuration, in that order.
-pub(super) async fn clients(
-    kubeconfig: Option<&Path>,
-    limits: Limits,
-) -> Result<Clients, ClientError> {
-    let mut config = with_valid_token(config(kubeconfig).await?)?;
-    config.connect_timeout = Some(CONNECT_TIMEOUT);
+pub(super) fn clients(kubeconfig: Option<&Path>, limits: Limits) -> Result<Clients, ClientError> {
+    let mut route = route(kubeconfig)?;
+    route.config.connect_timeout = Some(CONNECT_TIMEOUT);
     Ok(Clients {
-        lease: Client::try_from(config.clone())?,
-        work: limited(config, limits)?,
+        lease: route.clone().client_builder()?.build(),
+        work: limited(route, limits)?,
     })
 }
 
-async fn config(kubeconfig: Option<&Path>) -> Result<Config, ClientError> {
-    let default = KubeConfigOptions::default();
+fn route(kubeconfig: Option<&Path>) -> Result<ApiRoute, ClientError> {
     if let Some(path) = kubeconfig {
-        let wrong = |source| ClientError::File {
+        return route_from_file(path).map_err(|source| ClientError::File {
             path: path.to_owned(),
             source,
-        };
-        let file = Kubeconfig::read_from(path).map_err(wrong)?;
-        let config = Config::from_custom_kubeconfig(file, &default).await;
-        return config.map_err(wrong);
+        });
     }
-    match Kubeconfig::from_env().map_err(ClientError::Environment)? {
-        None => Ok(Config::incluster()?),
-        Some(file) => Config::from_custom_kubeconfig(file, &default)
-            .await
-            .map_err(ClientError::Environment),
+
+    match route_from_variable().map_err(ClientError::Environment)? {
+        Some(route) => Ok(route),
+        None => Ok(ApiRoute::in_cluster(Config::incluster()?)),
     }
 }
 
+fn route_from_file(path: &Path) -> Result<ApiRoute, RouteError> {
+    ApiRoute::from_kubeconfig(&Kubeconfig::read_from(path)?)
+}
+
+fn route_from_variable() -> Result<Option<ApiRoute>, RouteError> {
+    let kubeconfig = Kubeconfig::from_env()?;
+    kubeconfig
+        .as_ref()
+        .map(ApiRoute::from_kubeconfig)
+        .transpose()
+}
+
 /// Returns a client that sends at most `burst` requests in each window of `burst / per_second` seconds.
-fn limited(config: Config, limits: Limits) -> Result<Client, ClientError> {
-    let builder = ClientBuilder::try_from(config)?;
+fn limited(route: ApiRoute, limits: Limits) -> Result<Client, ClientError> {
+    let builder = route.client_builder()?;
     #[cfg(debug_assertions)]
     let builder = builder.with_layer(&super::crash_injection::CrashInjection::from_env());
     let Some(per_second) = limits.per_second else {

@@ -117,7 +117,7 @@ async fn operate(args: &Args, configured: LoadedSettings) -> Result<(), Operator
     let myself = OperatorIdentity::find(args.namespace.first().map(String::as_str));
     let LoadedSettings { config, images, .. } = configured;
     let bounds = Bounds::of(args, &config, &myself);
-    let clients = clients(args.kubeconfig.as_deref(), config.client).await?;
+    let clients = clients(args.kubeconfig.as_deref(), config.client)?;
     let (sender, stage) = watch::channel(Stage::Starting);
     let (end, ended) = watch::channel(false);
     let (webhook, webhook_readiness) =

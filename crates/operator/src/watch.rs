@@ -11,8 +11,14 @@ use kube::runtime::watcher::{self, Event, watcher};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
+/// The API server ends each watch after this time, and the operator resumes it without a list. That bounds the silence of
+/// a watch behind a proxy, which responds to the keepalive probes itself.
+const WATCH_TIMEOUT_SECONDS: u32 = 60;
+
 pub(crate) fn watch_config() -> watcher::Config {
-    watcher::Config::default().page_size(100)
+    watcher::Config::default()
+        .page_size(100)
+        .timeout(WATCH_TIMEOUT_SECONDS)
 }
 
 /// Lists and then watches objects, restarting with backoff after an error.

@@ -2,6 +2,7 @@
 //! one timeout covers the entire exchange. Remote backup stores use reqwest instead, which their library requires.
 //! reqwest shares the same hyper and is excluded from the rehearsal-only build.
 
+mod tcp;
 mod unix;
 
 use std::fmt;
@@ -24,15 +25,12 @@ use thiserror::Error;
 
 use crate::body_budget;
 use crate::web::certificates::{self, AlsoAccept, Unreadable, certificates};
+pub use tcp::tcp_connector;
 pub use unix::UnixConnector;
 
 /// The maximum response size in bytes. `/metrics` of a busy member is on the order of 100 KiB.
 const MAX_BODY: usize = 16 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The TCP keepalive idle time and probe interval. A response may take 15 minutes, but a dead host must be detected
-/// sooner.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-const KEEPALIVE_RETRIES: u32 = 4;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -199,13 +197,8 @@ impl HttpClient {
             let name = parse_server_name(name)?;
             builder = builder.with_server_name_resolver(FixedServerNameResolver::new(name));
         }
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
+        let mut tcp = tcp_connector();
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        tcp.set_keepalive(Some(KEEPALIVE_INTERVAL));
-        tcp.set_keepalive_interval(Some(KEEPALIVE_INTERVAL));
-        tcp.set_keepalive_retries(Some(KEEPALIVE_RETRIES));
         let connector = builder.enable_http1().wrap_connector(tcp);
         let pool = Client::builder(TokioExecutor::new())
             .pool_idle_timeout(Duration::from_secs(20))
