@@ -75,6 +75,26 @@ fn a_member_is_not_ready_before_its_authentication_is_enabled() {
     assert!(read.unwrap_err().is_access_denied());
 }
 
+/// Go uses no proxy for a loopback address, so only etcd's environment can show this.
+#[test]
+fn etcd_does_not_get_the_proxy_of_its_pod() {
+    let mut pods = Pods::new(V3_5_27, 1);
+    let member = &mut pods.members[0];
+    member.environment = ["HTTPS_PROXY", "http_proxy", "OTHER"]
+        .map(|name| (name.to_owned(), "http://127.0.0.1:1".to_owned()))
+        .into();
+    member.start();
+    member.await_ready();
+
+    let environment = fs::read(format!("/proc/{}/environ", member.etcd_pid())).unwrap();
+    let environment = String::from_utf8_lossy(&environment);
+    let names: Vec<_> = environment
+        .split('\0')
+        .filter_map(|variable| variable.strip_suffix("=http://127.0.0.1:1"))
+        .collect();
+    assert_eq!(names, ["OTHER"]);
+}
+
 #[test]
 fn only_the_owner_can_read_the_database_and_the_configuration() {
     for release in [V3_4_34, V3_5_27] {

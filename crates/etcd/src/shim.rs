@@ -23,6 +23,10 @@ pub const ARCHITECTURE_VARIABLE: Option<(&str, &str)> = if cfg!(target_arch = "a
     None
 };
 
+/// Admission often injects a proxy for the internet into every pod. etcd would call its peers through it, because the usual
+/// `NO_PROXY` lacks their domain, `.svc`.
+const PROXY_VARIABLES: [&str; 4] = ["HTTP_PROXY", "HTTPS_PROXY", "http_proxy", "https_proxy"];
+
 /// The command that starts the shim.
 #[derive(Clone, Debug)]
 pub struct Shim {
@@ -98,9 +102,12 @@ fn become_etcd(mut args: impl Iterator<Item = OsString>) -> Result<Infallible, S
     if mode != "--" {
         return Err(ShimError::Usage);
     }
-    let source = Command::new(&program)
-        .args(args)
-        .envs(ARCHITECTURE_VARIABLE)
-        .exec();
+
+    let mut etcd = Command::new(&program);
+    etcd.args(args).envs(ARCHITECTURE_VARIABLE);
+    for variable in PROXY_VARIABLES {
+        etcd.env_remove(variable);
+    }
+    let source = etcd.exec();
     Err(ShimError::Exec { program, source })
 }
