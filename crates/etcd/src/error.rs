@@ -13,6 +13,10 @@ use crate::relayed_text::{self, REJECTED_CLIENT, UNTRUSTED_SERVER};
 
 const LEARNER: &str = "rpc not supported for learner";
 const HANDSHAKE_EOF: &str = "tls handshake eof";
+const HANDSHAKE_TIMEOUT: &str = "TLS handshake timeout";
+/// etcd opens its client port at its start, but responds only once it has joined a quorum.
+const NOT_SERVING: &str = "the port is open, but etcd does not respond; a starting member first waits for its peers, so \
+    check DNS and the peer port";
 const NOT_TLS: &str =
     "the member does not appear to use TLS on this port; use http:// instead of https://";
 
@@ -265,6 +269,9 @@ pub(super) fn of_transport(error: &(dyn StdError + 'static)) -> Kind {
     }
     if last.contains(HANDSHAKE_EOF) {
         return Kind::Tls(TlsFailure::Setup(NOT_TLS.to_owned()));
+    }
+    if last.contains(HANDSHAKE_TIMEOUT) {
+        return Kind::Unreachable(NOT_SERVING.to_owned());
     }
     let never_sent = chain.iter().any(|cause| {
         let connecting = cause.is::<tonic::ConnectError>();

@@ -692,3 +692,17 @@ async fn assert_certificate_failure(etcd: Client, advised_flag: &str) {
     let survey = observe::survey(&[("member".into(), etcd)], D).await;
     assert!(survey.has_certificate_failure, "{survey:?}");
 }
+
+/// etcd listens on its client port, but accepts no connection, until it has joined a quorum.
+#[tokio::test]
+async fn member_that_waits_for_its_peers_is_not_reported_as_a_tls_problem() {
+    let directory = tempfile::tempdir().unwrap();
+    let tls = Ca::new().issue(directory.path(), "client").read().unwrap();
+    let waiting = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}", waiting.local_addr().unwrap());
+
+    let etcd = Client::new(url.parse().unwrap(), tls.as_ref()).unwrap();
+    let message = etcd.status(10 * D).await.unwrap_err().to_string();
+    assert!(message.contains("waits for its peers"), "{message}");
+    assert!(!message.contains("TLS"), "{message}");
+}
