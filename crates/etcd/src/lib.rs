@@ -76,9 +76,13 @@ const DOWNGRADE_JOB: &str = "cluster has a downgrade job in progress";
 /// The ping interval while calls are in flight. etcd disconnects clients that ping more often than every 5 s.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
-/// The HTTP/2 flow control window of one response. It allows 250 MB/s at a round-trip time of 2 ms. With a larger
-/// window, a sidecar retains more heap after a snapshot.
-const STREAM_WINDOW_BYTES: u32 = 512 << 10;
+/// The HTTP/2 flow control window of one response. It allows 140 MB/s at a round-trip time of 60 ms, and uses that much
+/// memory only if the reader is slower than the network. An adaptive window would let one stream block the others.
+const STREAM_WINDOW_BYTES: u32 = 8 << 20;
+
+/// The window for a member in the same cluster. It allows 250 MB/s at a round-trip time of 2 ms. With a larger window, a
+/// sidecar retains more heap after a snapshot.
+const NEARBY_STREAM_WINDOW_BYTES: u32 = 512 << 10;
 
 /// A client for one member. Clones are cheap and share one connection, which is established on first use.
 #[derive(Clone, Debug)]
@@ -120,6 +124,19 @@ pub struct Snapshot {
 impl Client {
     /// Creates a client that connects lazily. Requires a tokio runtime, and `tls` for an `https` endpoint.
     pub fn new(endpoint: Endpoint, tls: Option<&TlsConfig>) -> Result<Self, Error> {
+        Self::with_window(endpoint, tls, STREAM_WINDOW_BYTES)
+    }
+
+    /// Like [`Self::new`], for a long-running process that has a low latency to the member.
+    pub fn nearby(endpoint: Endpoint, tls: Option<&TlsConfig>) -> Result<Self, Error> {
+        Self::with_window(endpoint, tls, NEARBY_STREAM_WINDOW_BYTES)
+    }
+
+    fn with_window(
+        endpoint: Endpoint,
+        tls: Option<&TlsConfig>,
+        window_bytes: u32,
+    ) -> Result<Self, Error> {
         let http = Http::new(endpoint, tls)?;
         let endpoint = http.endpoint().clone();
         let failed = |error: tonic::transport::Error| Error {
@@ -135,9 +152,9 @@ impl Client {
             })?
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_stream_window_size(window_bytes)
             // A slow upload and a hash can each fill the window of a snapshot stream.
-            .initial_connection_window_size(3 * STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(3 * window_bytes)
             .http2_keep_alive_interval(KEEP_ALIVE);
         if let (true, Some(tls)) = (endpoint.is_tls(), tls) {
             let (config, trust) = (
