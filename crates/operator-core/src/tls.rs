@@ -3,6 +3,7 @@
 //!
 //! Restarts go through annotations of the pod template, so the ordinary rolling update performs them.
 
+pub mod cluster_domain;
 mod condition;
 pub mod managed;
 pub mod peer_stage;

@@ -3,10 +3,12 @@
 //! Like PVCs, the Secrets have no owner reference: applications still trust a recreated Etcd.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use druid_api::{ManagedSecret, names};
 use druid_common::web::certificates::{certificates, key, provider};
 use druid_operator_core::render::{Identity, Spec, TLS_CERTIFICATE, owner_labels};
+use druid_operator_core::tls::cluster_domain::names_in_cluster_domain;
 use druid_operator_core::tls::managed::{common_name, is_renewal_due, subject_names};
 use druid_operator_core::tls::rotation::{Generation, Phase, Rotation};
 use druid_util::certificate::not_after;
@@ -34,6 +36,10 @@ const ROTATION: &str = "rotation.json";
 const ISSUED_FOR: &str = "druid.gardener.cloud/issued-for";
 /// One Secret of each CA.
 const ONE_PER_CA: [ManagedSecret; 2] = [ManagedSecret::Server, ManagedSecret::Peer];
+
+/// Without this file, the cluster has the default domain as far as the operator knows.
+static RESOLV_CONF: LazyLock<String> =
+    LazyLock::new(|| std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default());
 
 #[derive(Debug, Error)]
 pub(crate) enum SecretsError {
@@ -128,6 +134,9 @@ impl<'a> ManagedSecrets<'a> {
         now: Timestamp,
     ) -> Result<Vec<Secret>, SecretsError> {
         let phase = self.rotation()?.phase;
+        let additional_names =
+            [dns_names, &names_in_cluster_domain(self.etcd, &RESOLV_CONF)].concat();
+
         let mut outdated = Vec::new();
         for &leaf in &self.leaves {
             let mut secret = self.leaf_secret(leaf);
@@ -140,7 +149,7 @@ impl<'a> ManagedSecrets<'a> {
             set(&mut secret, BUNDLE, bundle);
             let (ca, names) = (
                 self.ca(leaf, phase.signer()),
-                subject_names(leaf, self.etcd, dns_names),
+                subject_names(leaf, self.etcd, &additional_names),
             );
             let has_names = secret.annotations().get(ISSUED_FOR) == Some(&names.join(","));
             if !has_names || !is_fresh(&leaf_pair(&secret), &ca, now) {
