@@ -898,7 +898,9 @@ spec:
                         description: Additional labels of the Service.
                         type: object
                       trafficDistribution:
-                        description: "Routing preference of the Service (its `spec.trafficDistribution`). Default: no preference."
+                        description: |-
+                          Routing preference of the Service (its `spec.trafficDistribution`). `PreferClose` requires Kubernetes 1.31, and the
+                          other values 1.34. Default: no preference.
                         enum:
                         - PreferSameZone
                         - PreferSameNode

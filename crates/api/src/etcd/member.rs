@@ -176,7 +176,8 @@ pub struct ClientService {
     pub annotations: Option<BTreeMap<String, String>>,
     /// Additional labels of the Service.
     pub labels: Option<BTreeMap<String, String>>,
-    /// Routing preference of the Service (its `spec.trafficDistribution`). Default: no preference.
+    /// Routing preference of the Service (its `spec.trafficDistribution`). `PreferClose` requires Kubernetes 1.31, and the
+    /// other values 1.34. Default: no preference.
     #[schemars(extend("enum" = ["PreferSameZone", "PreferSameNode", "PreferClose"]))]
     pub traffic_distribution: Option<String>,
 }
