@@ -31,6 +31,6 @@ pub use kustomize::kustomize;
 pub use layout::Layout;
 pub use name::{ClusterName, NameError};
 pub use node::cgroup::ClientWeight;
-pub use node::{NoContainerSupport, Node, NodeError, Partition, Storage, Traces, Worker};
+pub use node::{DnsCache, NoContainerSupport, Node, NodeError, Partition, Storage, Traces, Worker};
 pub use store::{alibaba, fake_gcs_server, versitygw};
 pub use tools::{COREDNS, ToolsError};

@@ -33,6 +33,7 @@ fn constant_evictions_during_updates_cost_neither_the_quorum_nor_a_write() {
     let address = Address::plain(ns.client("main"));
     etcd::fill(&address, DATA_BYTES);
     let writer = Writer::start(address);
+    let _dns = ns.operator.cluster.use_gardener_dns();
 
     let new_quota = json!({ "spec": { "etcd": { "quota": "4Gi" } } });
     for (attempt, patch, version) in [
@@ -67,7 +68,7 @@ fn constant_evictions_during_updates_cost_neither_the_quorum_nor_a_write() {
 }
 
 /// Returns a spec with one member on each node. It has no store, because the nodes do not share a Local store.
-fn spread_spec(ns: &Namespace) -> Value {
+pub(super) fn spread_spec(ns: &Namespace) -> Value {
     let mut spec = ns.spec("main");
     spec["backup"] = json!({});
     spec["schedulingConstraints"] = json!({ "topologySpreadConstraints": [{

@@ -12,7 +12,7 @@ use druid_operator_core::election::DEFAULT_LEASE;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use testbed::cluster::{Node, Storage, Worker};
+use testbed::cluster::{DnsCache, Node, Storage, Worker};
 use testbed::deploy::{self, Build};
 use testbed::{debian, image};
 
@@ -134,6 +134,7 @@ impl Environment {
         }
         self.apply(&self.etcd(plan.nodes))?;
         self.await_members()?;
+        self.node.set_dns_cache(DnsCache::Gardener)?;
         self.fetch_keys()
     }
 

@@ -5,11 +5,24 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, OnceLock};
 
-use testbed::cluster::{Node, NodeError, Storage, Traces};
+use testbed::cluster::{DnsCache, Node, NodeError, Storage, Traces};
 use testbed::image;
 
 use super::{Cluster, Running};
 use crate::wait::TIMEOUT;
+
+/// Cluster DNS has Gardener's cache of 30 s until this is dropped.
+#[must_use]
+pub struct GardenerDns<'a>(&'a Node);
+
+impl Drop for GardenerDns<'_> {
+    fn drop(&mut self) {
+        // A second panic would abort the other tests.
+        if let Err(error) = self.0.set_dns_cache(DnsCache::Off) {
+            eprintln!("{error}");
+        }
+    }
+}
 
 impl Cluster {
     /// Starts a cluster with a node and druid's images. Startup takes 10 s, or minutes if the components must be built
@@ -84,6 +97,12 @@ impl Cluster {
     /// The image with this etcd: `3.4.34` or `3.5.27`.
     pub fn image(release: &str) -> String {
         image::name(release)
+    }
+
+    /// Changes the DNS settings of the whole cluster, so the test must have the cluster to itself.
+    pub fn use_gardener_dns(&self) -> GardenerDns<'_> {
+        self.the_node().set_dns_cache(DnsCache::Gardener).unwrap();
+        GardenerDns(self.the_node())
     }
 
     /// Returns the address of the DNS server, which listens on port 53.

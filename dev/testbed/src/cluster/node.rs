@@ -8,6 +8,7 @@
 //! control plane, and each node is a `worker` with its own `volumes`.
 
 pub(crate) mod cgroup;
+mod dns;
 mod handle;
 mod loop_devices;
 pub(crate) mod machine;
@@ -34,6 +35,7 @@ use super::site::Site;
 use super::tools::{Tools, ToolsError};
 use crate::image::{self, ImageError};
 use cgroup::CgroupError;
+pub use dns::DnsCache;
 pub use handle::Node;
 pub use machine::NoContainerSupport;
 use plan::{PAUSE_IMAGE, Plan, Role, file};

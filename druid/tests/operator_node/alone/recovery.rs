@@ -35,6 +35,7 @@ fn recovery_prefers_the_backup_to_a_lagging_survivor_despite_operator_crashes() 
     let _alone = Operator::alone();
     let ns = Namespace::new(operator, "behind");
     ns.ready("main", &ns.spec("main"));
+    let _dns = ns.operator.cluster.use_gardener_dns();
     let writer = Writer::start(Address::plain(ns.client("main")));
     let leads = leader(&ns);
     let survivor = others(&leads)[0].to_owned();
