@@ -27,6 +27,7 @@ pub enum Kind {
     LastSnapshotCompactionSucceeded,
     MemberDataConsistent,
     MemberDataIntact,
+    MembersConnected,
     Ready,
     Reconciling,
     RestoreSpaceAvailable,
@@ -49,7 +50,7 @@ pub const BY_STATUS: [Kind; 6] = [
 ];
 
 impl Kind {
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 28] = [
         Self::AllFieldsStored,
         Self::AllMembersReady,
         Self::AllMembersUpdated,
@@ -68,6 +69,7 @@ impl Kind {
         Self::LastSnapshotCompactionSucceeded,
         Self::MemberDataConsistent,
         Self::MemberDataIntact,
+        Self::MembersConnected,
         Self::Ready,
         Self::Reconciling,
         Self::RestoreSpaceAvailable,
@@ -100,6 +102,7 @@ impl Kind {
             Self::LastSnapshotCompactionSucceeded => "LastSnapshotCompactionSucceeded",
             Self::MemberDataConsistent => "MemberDataConsistent",
             Self::MemberDataIntact => "MemberDataIntact",
+            Self::MembersConnected => "MembersConnected",
             Self::Ready => "Ready",
             Self::Reconciling => "Reconciling",
             Self::RestoreSpaceAvailable => "RestoreSpaceAvailable",
@@ -158,6 +161,9 @@ impl Kind {
             }
             Self::MemberDataIntact => {
                 "no scan has found the database of a current member corrupt; absent until it is first false"
+            }
+            Self::MembersConnected => {
+                "the voting members that respond can reach each other; absent instead of true"
             }
             Self::Ready => "a majority of the members is ready, so the cluster has quorum",
             Self::Reconciling => "the members do not match the spec yet; absent instead of false",

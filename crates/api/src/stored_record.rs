@@ -112,6 +112,7 @@ impl UpgradeRecord {
             current: current.map(|stored| stored.read(present)).transpose()?,
             begun: None,
             startup: Startup::default(),
+            links_awaited: None,
             members: self
                 .members
                 .iter()

@@ -1,8 +1,10 @@
 //! A client for etcd's HTTP routes: `/version`, `/readyz` and `/metrics`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use druid_common::web::{HttpClient, HttpError};
+use druid_upgrade::etcd::member::MemberId;
 use druid_upgrade::etcd::version::{Minor, Version};
 use http::StatusCode;
 use hyper::body::Bytes;
@@ -126,6 +128,12 @@ impl Http {
         Ok(quota_of(&body))
     }
 
+    /// Returns the peers that the member is connected to.
+    pub async fn active_peers(&self, deadline: Duration) -> Result<BTreeSet<MemberId>, Error> {
+        let body = self.metrics(deadline).await?;
+        Ok(active_peers_of(&body))
+    }
+
     /// Returns the number of raft snapshots that the member has saved since it started.
     pub(crate) async fn raft_snapshots(&self, deadline: Duration) -> Result<Option<u64>, Error> {
         let body = self.metrics(deadline).await?;
@@ -230,7 +238,7 @@ impl Http {
 }
 
 /// Parses the quota. A negative value disables it.
-fn quota_of(metrics: &[u8]) -> Option<u64> {
+pub(super) fn quota_of(metrics: &[u8]) -> Option<u64> {
     const QUOTA: &str = "etcd_server_quota_backend_bytes";
     let bytes = metric(metrics, QUOTA)?;
     let none = gauge(metrics, QUOTA).is_some_and(|it| it < 0.0);
@@ -239,6 +247,24 @@ fn quota_of(metrics: &[u8]) -> Option<u64> {
         0 => DEFAULT_QUOTA,
         bytes => bytes,
     })
+}
+
+/// Parses the active peers. A peer has no series before its first contact, and its value can exceed 1.
+pub(super) fn active_peers_of(metrics: &[u8]) -> BTreeSet<MemberId> {
+    let text = String::from_utf8_lossy(metrics);
+    text.lines().filter_map(active_peer).collect()
+}
+
+fn active_peer(line: &str) -> Option<MemberId> {
+    let (labels, value) = line
+        .strip_prefix("etcd_network_active_peers{")?
+        .split_once("} ")?;
+    let (_, remote) = labels.split_once("Remote=\"")?;
+    let (id, _) = remote.split_once('"')?;
+
+    let is_active = value.trim().parse::<f64>().ok()? >= 1.0;
+    let id = u64::from_str_radix(id, 16).ok()?;
+    is_active.then_some(MemberId(id))
 }
 
 /// A member's count of completed compactions.
@@ -305,6 +331,18 @@ mod tests {
         assert_eq!(of("0"), Some(DEFAULT_QUOTA));
         assert_eq!(of("8.589934592e+09"), Some(8 << 30));
         assert_eq!(quota_of(b""), None);
+    }
+
+    #[test]
+    fn peer_is_active_with_a_value_of_at_least_one() {
+        let body = br#"# TYPE etcd_network_active_peers gauge
+etcd_network_active_peers{Local="1",Remote="a2"} 1
+etcd_network_active_peers{Local="1",Remote="a3"} 0
+etcd_network_active_peers{Local="1",Remote="a4"} 2
+etcd_network_disconnected_peers_total{Local="1",Remote="a5"} 1
+"#;
+        let expected = BTreeSet::from([MemberId(0xa2), MemberId(0xa4)]);
+        assert_eq!(active_peers_of(body), expected);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use druid_upgrade::etcd::version::Version;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
+use super::http::{active_peers_of, quota_of};
 use super::{Client, Compactions, Endpoint, Error, HashKv, Kind, Member, relayed_text};
 
 /// The key that probe writes go to. Kubernetes does not use it.
@@ -204,11 +205,11 @@ async fn execute(client: &Client, call: Call, deadline: Duration) -> Result<Repl
 }
 
 async fn full_status(client: &Client, deadline: Duration) -> StatusReply {
-    let (status, versions, ready, quota) = tokio::join!(
+    let (status, versions, ready, metrics) = tokio::join!(
         client.status(deadline),
         client.http().version(deadline),
         client.http().readyz(deadline),
-        client.quota(deadline),
+        client.http().metrics(deadline),
     );
     let (status, versions) = match (status, versions) {
         (Ok(status), Ok(versions)) => (status, versions),
@@ -223,6 +224,7 @@ async fn full_status(client: &Client, deadline: Duration) -> StatusReply {
         Ok(version) => version,
         Err(error) => return StatusReply::connected(Answer::Silent(error.to_string())),
     };
+    let metrics = metrics.ok();
     StatusReply::connected(Answer::Status(Status {
         id: status.id,
         version,
@@ -234,12 +236,13 @@ async fn full_status(client: &Client, deadline: Duration) -> StatusReply {
         revision: status.revision,
         db_size: status.db_size,
         db_size_in_use: status.db_size_in_use,
-        quota: quota.unwrap_or_default(),
+        quota: metrics.as_deref().and_then(quota_of),
         storage_version: status.storage_version,
         downgrade: status.downgrade,
         learner: status.learner,
         ready: ready.unwrap_or_else(|error| Err(error.to_string())),
         errors: status.errors,
+        active_peers: metrics.as_deref().map(active_peers_of),
     }))
 }
 

@@ -117,6 +117,7 @@ impl Cluster {
             events,
             live: answers.live,
             unasked: answers.unasked,
+            api_server_errors: answers.api_server_errors,
             access,
             has_several_nodes,
         }

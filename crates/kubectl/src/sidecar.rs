@@ -90,6 +90,8 @@ pub(super) struct MemberAnswers {
     pub(super) live: Option<ClusterState>,
     /// The members that could not be queried, each with the error.
     pub(super) unasked: BTreeMap<MemberName, String>,
+    /// The members whose sidecar cannot reach the API server, each with the error.
+    pub(super) api_server_errors: BTreeMap<MemberName, String>,
 }
 
 impl Cluster {
@@ -103,7 +105,7 @@ impl Cluster {
         if let Some(live) = named.query(deadline).await {
             return MemberAnswers {
                 live: Some(live),
-                unasked: BTreeMap::new(),
+                ..MemberAnswers::default()
             };
         }
         self.members(etcd).await
@@ -133,9 +135,13 @@ impl Cluster {
         });
         let mut answers = BTreeMap::new();
         let mut unasked = BTreeMap::new();
+        let mut api_server_errors = BTreeMap::new();
         for (name, request) in join_all(each).await {
             match request {
                 Ok(request) => {
+                    if let Some(why) = &request.api_server_error {
+                        api_server_errors.insert(name.clone(), why.clone());
+                    }
                     answers.insert(name, request);
                 }
                 Err(why) => {
@@ -146,6 +152,7 @@ impl Cluster {
         MemberAnswers {
             live: merge(answers),
             unasked,
+            api_server_errors,
         }
     }
 

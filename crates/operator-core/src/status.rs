@@ -35,6 +35,7 @@ mod identity;
 mod inputs;
 mod joining;
 mod lease_clocks;
+mod links;
 mod members;
 pub mod metrics;
 pub mod operation;
@@ -66,6 +67,7 @@ pub use inputs::{
     StatefulSet, StatusInputs, Thresholds,
 };
 pub use lease_clocks::LeaseClocks;
+pub use links::has_broken_link;
 pub(crate) use quorum::NOT_CHECKED;
 pub use restored::restore_bump;
 pub use scaling::is_scale_out_reason;
@@ -113,6 +115,7 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
     merge(&mut status, &BY_STATUS, found, now);
     corruption::note(inputs, &mut status, now);
     data_loss::note(inputs, &mut status, now);
+    links::note(inputs, &mut status, now);
     restored::note(inputs, &mut status, now);
     joining::note(inputs, all_ready, &mut status, now);
     if (inputs.replicas > 0 || !inputs.source.is_empty())

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use druid_upgrade::config_keys::{self, Config};
 use druid_upgrade::etcd::cluster::AlarmKind;
+use druid_upgrade::etcd::links::{Link, LinkState};
 use druid_upgrade::etcd::member::{MemberId, MemberName};
 use druid_upgrade::etcd::version::{self, Direction, Version};
 use druid_upgrade::problem::Diagnostic as _;
@@ -29,6 +30,11 @@ const NOT_STARTED: &str = "its node is preparing volumes and images";
 
 fn m1() -> MemberName {
     MemberName::from("m1")
+}
+
+fn link(state: LinkState) -> Link {
+    let ends = [m1(), MemberName::from("m2")];
+    Link { state, ends }
 }
 
 fn connection_error(call: &str) -> String {
@@ -228,6 +234,8 @@ fn wait_reasons() -> Vec<WaitReason> {
         WaitReason::AlarmActive(AlarmKind::NoSpace),
         WaitReason::NoLeader,
         WaitReason::NoSuccessor,
+        WaitReason::LinkDown(link(LinkState::Down)),
+        WaitReason::LinkSettling(link(LinkState::Unconfirmed)),
         WaitReason::Preparing("the image check is starting".to_owned()),
         WaitReason::DataNotReady {
             member: m1(),

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use druid_upgrade::etcd::cluster::{self, AlarmKind, Answer, ClusterState, Status};
+use druid_upgrade::etcd::cluster::{self, AlarmKind, Answer, ClusterState};
 use druid_upgrade::etcd::health::Unhealthy;
 use druid_upgrade::etcd::member::MemberId;
 use thiserror::Error;
@@ -20,7 +20,8 @@ const MIN_RECLAIMABLE_BYTES: u64 = 1 << 20;
 pub struct Answered {
     pub id: MemberId,
     pub leads: bool,
-    pub votes: bool,
+    /// Whether the member votes, and has no broken link.
+    pub can_lead: bool,
     /// The size of the database file, in bytes.
     pub size: u64,
     /// The number of bytes in use.
@@ -64,15 +65,21 @@ pub enum DefragmentBlocker {
     Because(String),
 }
 
-impl From<&Status> for Answered {
-    fn from(status: &Status) -> Self {
-        Self {
-            id: status.id,
-            leads: status.leader == status.id,
-            votes: !status.learner,
-            size: status.db_size,
-            in_use: status.db_size_in_use,
-        }
+impl Answered {
+    /// Returns the members that have responded, in name order.
+    pub fn all(seen: &ClusterState) -> Vec<Self> {
+        let broken_links = seen.broken_links();
+        let is_connected = |name| !broken_links.iter().any(|link| link.has_end(name));
+
+        seen.answers()
+            .map(|(name, status)| Self {
+                id: status.id,
+                leads: status.leader == status.id,
+                can_lead: !status.learner && is_connected(name),
+                size: status.db_size,
+                in_use: status.db_size_in_use,
+            })
+            .collect()
     }
 }
 
@@ -104,7 +111,9 @@ impl Round {
         let Some(member) = next.min_by_key(|it| (it.leads, it.id)) else {
             return Next::Finished;
         };
-        let successors = members.iter().filter(|it| it.votes && it.id != member.id);
+        let successors = members
+            .iter()
+            .filter(|it| it.can_lead && it.id != member.id);
         match successors.min_by_key(|it| (!self.done.contains(&it.id), it.id)) {
             Some(successor) if member.leads => Next::TransferLeadership {
                 from: member.id,
@@ -155,6 +164,22 @@ pub fn require_healthy(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
     Ok(())
 }
 
+/// Checks that no link between two members is down, because a round transfers leadership.
+///
+/// Under NOSPACE, the round is a repair and no write succeeds anyway. It then continues, and defragments the leader
+/// without a transfer if no other member can lead.
+///
+/// # Errors
+/// Names the broken links.
+pub fn require_links(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
+    match seen.describe_broken_links() {
+        Some(links) if !seen.has_alarm(AlarmKind::NoSpace) => {
+            Err(DefragmentBlocker::Because(links))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
 /// Checks that no upgrade is in progress. Restarted members may be sent a raft snapshot, and receiving one during
 /// defragmentation can corrupt the database (etcd 3.4 before 3.4.38, 3.5 before 3.5.23).
 ///
@@ -179,13 +204,15 @@ fn worthwhile(member: &Answered) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use druid_upgrade::examples::{Changed as _, NEW, seen};
+
     use super::*;
 
     fn member(id: u64, leads: bool, free: u64) -> Answered {
         Answered {
             id: MemberId(id),
             leads,
-            votes: true,
+            can_lead: true,
             size: (10 << 20) + free,
             in_use: 10 << 20,
         }
@@ -220,13 +247,30 @@ mod tests {
     }
 
     #[test]
+    fn broken_link_postpones_a_round_unless_the_database_is_full() {
+        let mut cluster = seen(NEW);
+        cluster.cut(2, 3);
+        let blocker = require_links(&cluster.etcd).unwrap_err();
+        assert_eq!(blocker.to_string(), "m2 and m3 cannot reach each other");
+
+        cluster.alarm(AlarmKind::NoSpace);
+        assert_eq!(require_links(&cluster.etcd), Ok(()));
+
+        let mut round = Round::new(DefragmentScope::All);
+        round.done(MemberId(2));
+        round.done(MemberId(3));
+        let next = round.next(&Answered::all(&cluster.etcd));
+        assert_eq!(next, Next::Defragment(MemberId(1)));
+    }
+
+    #[test]
     fn sole_voter_is_defragmented_without_leadership_transfer() {
         let free = 5 << 20;
         let round = Round::new(DefragmentScope::Worthwhile);
         let alone = [member(1, true, free)];
         assert_eq!(round.next(&alone), Next::Defragment(MemberId(1)));
         let learner = Answered {
-            votes: false,
+            can_lead: false,
             ..member(2, false, 0)
         };
         let beside_a_learner = [member(1, true, free), learner];
@@ -286,7 +330,7 @@ mod tests {
         let large = Answered {
             id: MemberId(1),
             leads: false,
-            votes: true,
+            can_lead: true,
             size: 1 << 30,
             in_use: (1 << 30) - (40 << 20),
         };

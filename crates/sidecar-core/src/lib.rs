@@ -28,6 +28,7 @@ pub mod history;
 pub mod initialize;
 pub mod kubeconfig;
 pub mod lease;
+pub mod links;
 pub mod maintenance;
 pub mod marker;
 pub mod member;

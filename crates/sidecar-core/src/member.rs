@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use druid_upgrade::etcd::cluster::{Alarm, Answer, Answered, ClusterState, Listed};
 use druid_upgrade::etcd::member::MemberName;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use thiserror::Error;
 
@@ -14,6 +15,8 @@ pub struct MemberAnswer {
     member: Answer,
     membership: Answered<Vec<Listed>>,
     alarms: Answered<Vec<Alarm>>,
+    /// See [`MemberResponse::api_server_error`].
+    pub api_server_error: Option<String>,
 }
 
 /// Why a sidecar could not be queried. This does not imply that the member is unhealthy.
@@ -34,17 +37,32 @@ pub enum AnswerError {
     Status(u16),
 }
 
-/// Parses a `/member` response, which may have been proxied by the API server. The body is a JSON [`ClusterState`] with
-/// one member.
+/// The body of a `/member` response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MemberResponse {
+    /// Has one member.
+    #[serde(flatten)]
+    pub etcd: ClusterState,
+    /// Why the sidecar's last request to the Kubernetes API server got no response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_server_error: Option<String>,
+}
+
+/// Parses a [`MemberResponse`], which may have been proxied by the API server.
 pub fn parse_answer(status: u16, body: &[u8]) -> Result<MemberAnswer, AnswerError> {
     if status == 200 {
-        let etcd: ClusterState = serde_json::from_slice(body)?;
+        let MemberResponse {
+            etcd,
+            api_server_error,
+        } = serde_json::from_slice(body)?;
         let mut members = etcd.members.into_values();
         return match (members.next(), members.next()) {
             (Some(member), None) => Ok(MemberAnswer {
                 member,
                 membership: etcd.membership,
                 alarms: etcd.alarms,
+                api_server_error,
             }),
             (Some(_) | None, _) => Err(AnswerError::NotOneMember),
         };

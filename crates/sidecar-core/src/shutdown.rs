@@ -8,8 +8,10 @@
 //! Readiness needs neither the operator nor an RBAC permission, and leaves no state behind that could keep a healthy
 //! member out of the Service.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
+use druid_upgrade::etcd::links::{LinkEnd, LinkState};
 use druid_upgrade::etcd::member::MemberId;
 
 /// The interval of kubelet's readiness probe.
@@ -31,9 +33,9 @@ pub const SERVICE_REMOVAL_TIME: Duration = Duration::from_secs(
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The status that another member has reported to a leader that is stopping.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    pub id: MemberId,
+    pub links: LinkEnd,
     /// The leader, according to this member.
     pub leader: MemberId,
     pub is_learner: bool,
@@ -42,23 +44,37 @@ pub struct Candidate {
 
 /// Selects the next leader. Raft drops all writes until the successor has caught up, or for an election timeout if it
 /// is unreachable. The successor is therefore the most advanced voting member that follows `leader`.
+///
+/// A successor would cut off every voter that it cannot reach, so its links count before its progress.
 pub fn successor(leader: MemberId, candidates: &[Candidate]) -> Option<MemberId> {
-    candidates
+    let voters = candidates
         .iter()
-        .filter(|member| member.id != leader && member.leader == leader && !member.is_learner)
-        .max_by_key(|member| member.applied_index)
-        .map(|member| member.id)
+        .filter(|member| member.links.id != leader && !member.is_learner);
+    let worst_link = |member: &Candidate| {
+        let others = voters
+            .clone()
+            .filter(|other| other.links.id != member.links.id);
+        let links = others.map(|other| member.links.link_to(&other.links));
+        links.max().unwrap_or(LinkState::Up)
+    };
+
+    voters
+        .clone()
+        .filter(|member| member.leader == leader && worst_link(member) != LinkState::Down)
+        .max_by_key(|member| (Reverse(worst_link(member)), member.applied_index))
+        .map(|member| member.links.id)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::links::tests::end;
 
     const LEADER: MemberId = MemberId(1);
 
     fn follower(id: u64, applied_index: u64) -> Candidate {
         Candidate {
-            id: MemberId(id),
+            links: end(id, &[1, 2, 3, 4]),
             leader: LEADER,
             is_learner: false,
             applied_index,
@@ -69,6 +85,17 @@ mod tests {
     fn the_most_advanced_follower_succeeds_the_leader() {
         let candidates = [follower(2, 7), follower(3, 9), follower(4, 8)];
         assert_eq!(successor(LEADER, &candidates), Some(MemberId(3)));
+    }
+
+    #[test]
+    fn follower_that_cannot_reach_another_is_no_successor() {
+        let cut_off = |id| Candidate {
+            links: end(id, &[1, 4]),
+            ..follower(id, 9)
+        };
+        let candidates = [cut_off(2), cut_off(3), follower(4, 7)];
+        assert_eq!(successor(LEADER, &candidates), Some(MemberId(4)));
+        assert_eq!(successor(LEADER, &candidates[..2]), None);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use druid_etcd::{hashing, observe};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::auth::service_gate;
 use druid_sidecar_core::initialize::ValidationMode;
+use druid_sidecar_core::member::MemberResponse;
 use druid_sidecar_core::metrics::Gauge;
 use druid_sidecar_core::recovery::test_restore::{
     CAPACITY_ROUTE, Capacity, LATEST_ROUTE, POINT_ROUTE, RestoreTarget,
@@ -28,12 +29,14 @@ use serde_json::{Value, json};
 use thiserror::Error;
 use tokio::sync::watch;
 
+use super::api_server::ApiServer;
 use super::auth::service_gate::ServiceGate;
 use super::clients::Clients;
 use super::data::{DataError, DataVolume};
 use super::delegate::{self, Delegate};
 use super::initialization::{Initialization, StartRequest};
 use super::leadership::{Leadership, Refresh, stays_unknown};
+use super::links::LinkGate;
 use super::mounted_config::{MountedError, Source};
 use super::seed::Seed;
 use super::seed::wal_replay::IsolationError;
@@ -83,6 +86,7 @@ pub(crate) struct Api {
     pub(crate) lease_uid: watch::Sender<Option<String>>,
     pub(crate) initialization: Arc<Initialization>,
     pub(crate) service_gate: ServiceGate,
+    pub(crate) link_gate: LinkGate,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) refresh: Refresh,
     pub(crate) snapshots: Option<Arc<MemberSnapshots>>,
@@ -123,10 +127,7 @@ impl Api {
             "/initialization/status" => {
                 serve::text(StatusCode::OK, self.initialization.status().to_string())
             }
-            service_gate::ROUTE => match self.service_gate.check().await {
-                Ok(()) => serve::empty(StatusCode::OK),
-                Err(why) => serve::text(StatusCode::SERVICE_UNAVAILABLE, why.to_string()),
-            },
+            service_gate::ROUTE => self.service_gates().await,
             "/config" => self.config().await,
             "/config/mounted" => match self.source.text() {
                 Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),
@@ -337,13 +338,30 @@ impl Api {
         }
     }
 
+    /// Tells `start-etcd` whether the member may enter the client Service.
+    async fn service_gates(&self) -> ServerResponse {
+        if let Err(why) = self.service_gate.check().await {
+            return serve::text(StatusCode::SERVICE_UNAVAILABLE, why.to_string());
+        }
+        if let Err(why) = self.link_gate.check().await {
+            return serve::text(StatusCode::SERVICE_UNAVAILABLE, why.to_string());
+        }
+        serve::empty(StatusCode::OK)
+    }
+
     /// Reports the local member's status and view of the cluster, for clients that cannot reach etcd.
     async fn member(&self) -> ServerResponse {
         let local = self.clients.local();
         let name = local.endpoint().as_str().into();
         let seen = observe::etcd(&[(name, local)], MEMBER_TIMEOUT).await;
-        match serde_json::to_value(&seen) {
-            Ok(seen) => json(StatusCode::OK, &seen),
+
+        let api_server = self.initialization.initializer().leases.api();
+        let response = MemberResponse {
+            etcd: seen,
+            api_server_error: api_server.and_then(ApiServer::outage),
+        };
+        match serde_json::to_value(&response) {
+            Ok(response) => json(StatusCode::OK, &response),
             Err(error) => internal_error(error),
         }
     }

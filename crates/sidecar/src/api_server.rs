@@ -91,6 +91,8 @@ pub(crate) struct ApiServer {
     access: Kubeconfig,
     namespace: String,
     connection: Mutex<Option<(HttpClient, Vec<Option<Stamp>>)>>,
+    /// Why the last request got no response, if it did not.
+    outage: Mutex<Option<String>>,
 }
 
 impl ApiServer {
@@ -107,7 +109,14 @@ impl ApiServer {
             access,
             namespace,
             connection: Mutex::new(None),
+            outage: Mutex::new(None),
         }))
+    }
+
+    /// Returns why the API server is unreachable. No Lease can report that.
+    pub(crate) fn outage(&self) -> Option<String> {
+        let outage = self.outage.lock();
+        outage.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) async fn lease(&self, name: &str, deadline: Duration) -> Result<Value, ApiError> {
@@ -226,7 +235,11 @@ impl ApiServer {
         deadline: Duration,
     ) -> Result<Value, ApiError> {
         let request = self.request(&method, &format!("/{name}"), body)?;
-        let answer = self.http_client()?.send(request, deadline).await?;
+        let answer = self.http_client()?.send(request, deadline).await;
+        *self.outage.lock().unwrap_or_else(PoisonError::into_inner) =
+            answer.as_ref().err().map(ToString::to_string);
+
+        let answer = answer?;
         let name = name.to_owned();
         match answer.status {
             status if status.is_success() => serde_json::from_slice(&answer.body)

@@ -16,7 +16,7 @@ use druid_etcd::defragment::{DefragmentError, defragment};
 use druid_etcd::observe;
 use druid_sidecar_core::defragment::{
     Answered, DefragmentBlocker, DefragmentScope, Next, Round, may_continue, require_healthy,
-    require_same_version,
+    require_links, require_same_version,
 };
 use druid_sidecar_core::maintenance::DefragmentRequest;
 use druid_sidecar_core::recovery::test_restore::{CAPACITY_ROUTE, Capacity};
@@ -166,7 +166,7 @@ impl Defragmenter {
         round: &Round,
     ) -> Result<bool, RoundError> {
         let (_, seen) = healthy_cluster(&self.sidecars.clients).await?;
-        let answered: Vec<_> = seen.answers().map(|(_, it)| it.into()).collect();
+        let answered = Answered::all(&seen);
         let request = DefragmentRequest {
             slot: slot.as_second().unsigned_abs(),
             timeout_seconds: self.deadline.as_secs(),
@@ -249,9 +249,13 @@ impl Defragmenter {
                 return Err(RoundError::RecentStart(name.clone()));
             }
         }
+        require_links(&seen).map_err(HealthError::from)?;
+
+        let responses = Answered::all(&seen);
         let answered = |(name, client): (MemberName, Client)| {
-            let status = seen.members.get(&name)?.status()?;
-            Some((Answered::from(status), client))
+            let id = seen.members.get(&name)?.status()?.id;
+            let response = responses.iter().find(|member| member.id == id)?;
+            Some((response.clone(), client))
         };
         Ok(members.into_iter().filter_map(answered).collect())
     }

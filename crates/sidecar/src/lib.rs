@@ -29,6 +29,7 @@ mod leader_watch;
 mod leaderless;
 mod leadership;
 pub(crate) mod leases;
+mod links;
 mod maintenance;
 mod members;
 mod mounted_config;
@@ -352,6 +353,7 @@ impl Shared {
                 source: self.source.clone(),
                 leases: Arc::clone(&self.leases),
             },
+            link_gate: links::LinkGate::new(Arc::clone(&self.clients)),
             initialization,
             leadership: self.leadership.clone(),
             snapshots,

@@ -284,6 +284,8 @@ fn finish(
 
 fn watch_service_gate(sidecar: Sidecar, probe: Arc<Probe>) {
     tokio::spawn(async move {
+        // The sidecar can judge the links of a member only once it has a quorum.
+        probe.first_readiness().await;
         sidecar.pass_service_gate().await;
         probe.set_gate_passed();
     });

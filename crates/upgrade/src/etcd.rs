@@ -3,6 +3,7 @@
 pub mod cluster;
 pub mod hashkv;
 pub mod health;
+pub mod links;
 pub mod member;
 pub mod member_files;
 pub mod member_template;

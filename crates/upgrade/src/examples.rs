@@ -49,6 +49,7 @@ fn status(number: u64, version: Version) -> Status {
         learner: false,
         ready: Ok(()),
         errors: Vec::new(),
+        active_peers: Some((1..=3).map(MemberId).collect()),
     }
 }
 
@@ -91,6 +92,10 @@ pub trait Changed {
     fn status(&mut self, number: u64) -> &mut Status;
     fn runs(&mut self, number: u64, version: Version, incarnation: u64);
     fn silent(&mut self, number: u64);
+    /// Makes one member report a peer as inactive.
+    fn deactivate(&mut self, number: u64, peer: u64);
+    /// Breaks the link between two members.
+    fn cut(&mut self, one: u64, other: u64);
     fn alarm(&mut self, kind: AlarmKind);
     fn with_preflight(self) -> Self;
     fn with_deep_reads_of(self, number: u64, write: Answered<()>, hashes: Hashes) -> Self;
@@ -121,6 +126,17 @@ impl Changed for Observation {
         self.etcd
             .members
             .insert(name(number), Answer::Silent("refused".to_owned()));
+    }
+
+    fn deactivate(&mut self, number: u64, peer: u64) {
+        if let Some(peers) = &mut self.status(number).active_peers {
+            peers.remove(&MemberId(peer));
+        }
+    }
+
+    fn cut(&mut self, one: u64, other: u64) {
+        self.deactivate(one, other);
+        self.deactivate(other, one);
     }
 
     fn alarm(&mut self, kind: AlarmKind) {

@@ -26,6 +26,7 @@
 //! | Keep the template safe for a pod that Kubernetes recreates. | `evictions` |
 //! | Require a verified snapshot before an upgrade. | `snapshot` |
 //! | Require a data format that the target can read. | `downgrade_job` |
+//! | Require that the other members can reach each other. | `connectivity` |
 //! | Restart the followers, and then the leader. | `order` |
 //! | Wait for the cluster version, and compare the data of all members. | `completion` |
 //!
@@ -44,6 +45,7 @@ mod attempt;
 pub mod auth;
 mod completion;
 pub mod config_keys;
+mod connectivity;
 mod downgrade_job;
 pub mod etcd;
 mod evictions;

@@ -19,7 +19,8 @@
 //! # Order
 //!
 //! 1. An outdated member that serves no client, if `can_restart_unhealthy` allows it. It never does during an upgrade.
-//! 2. The outdated followers, in descending name order.
+//! 2. The outdated followers, in descending name order. A follower at the end of a broken link comes first, because only
+//!    the links between the other members matter for its restart (see `connectivity`).
 //! 3. The leader, after it has transferred leadership to an updated member, so that clients do not wait for an election
 //!    timeout and leadership moves only once.
 //!
@@ -33,6 +34,8 @@
 //!
 //! Kubernetes can recreate the selected member before the request arrives. A restart names the *incarnation*, which
 //! identifies the observed process, so the request does not stop the new process.
+
+use std::cmp::Reverse;
 
 use super::{
     Act, MemberPhase, MemberProblem, Phase, Replacement, Round, Startup, Step, WaitReason,
@@ -170,16 +173,18 @@ impl Round<'_> {
         Some(self.wait(WaitReason::Preparing(what)))
     }
 
-    /// Restarts the outdated followers in descending name order.
+    /// Restarts the outdated follower without which the others are connected best, or else the last in name order.
     pub(super) fn restart_follower(&mut self) -> Option<Step> {
         let leader = self.observed.etcd.leader();
         let follower = self
             .restart_candidates()
             .filter(|name| leader != Some(name))
-            .last()?
+            .max_by_key(|name| Reverse(self.worst_link_without(name).map(|link| link.state)))?
             .clone();
 
-        self.start_replacement(&follower)
+        self.worst_link_without(&follower)
+            .and_then(|link| self.await_link(link))
+            .or_else(|| self.start_replacement(&follower))
     }
 
     /// Transfers leadership to an updated member, after which the former leader restarts as a follower. The leader of a
@@ -189,6 +194,18 @@ impl Round<'_> {
         let leader = self.restart_candidates().next()?.clone();
         if self.is_single_member() {
             return self.start_replacement(&leader);
+        }
+
+        if let Some(link) = self.worst_link() {
+            let is_down = link.is_down();
+            if let Some(wait) = self.await_link(link) {
+                return Some(wait);
+            }
+
+            // Only a repair gets here. A transfer could cut off a member, whose health would then block the repair.
+            if is_down {
+                return self.start_replacement(&leader);
+            }
         }
 
         let is_updated = |name: &MemberName| !self.observed.is_outdated(name, &self.record.to);

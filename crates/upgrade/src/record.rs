@@ -108,6 +108,10 @@ pub struct Record {
     pub members: BTreeMap<MemberName, MemberPhase>,
     /// The [`super::WaitReason::code`] and the start time of the current wait.
     pub waiting: Option<(String, Timestamp)>,
+    /// The start of the limited wait for the links between the members, before the next restart. Like `begun`, the operator
+    /// does not persist this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub links_awaited: Option<Timestamp>,
     /// Set while the attempt requires manual intervention.
     pub halt: Option<Halt>,
 }
@@ -233,6 +237,7 @@ impl Record {
             startup: Startup::default(),
             members: BTreeMap::new(),
             waiting: None,
+            links_awaited: None,
             halt: None,
         }
     }

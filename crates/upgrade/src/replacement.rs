@@ -301,6 +301,9 @@ impl Round<'_> {
     /// Ends a verified replacement. Halts if the member was reverted from a version that is still the target.
     fn finish_replacement(&mut self, replacement: Replacement) -> Option<Step> {
         self.record.current = None;
+        // The member may have a new address, so the wait for its links starts anew.
+        self.record.links_awaited = None;
+
         let Replacement {
             member,
             from,

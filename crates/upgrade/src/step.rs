@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::etcd::cluster::AlarmKind;
+use crate::etcd::links::{LINK_REMEDY, Link, SETTLE_TIME};
 use crate::etcd::member::MemberName;
 use crate::etcd::version::{Minor, Version};
 use crate::problem::{Diagnostic, Severity};
@@ -158,6 +159,12 @@ pub enum WaitReason {
     NoLeader,
     #[error("no updated member is available for the leadership transfer")]
     NoSuccessor,
+    /// The next restart or leadership transfer could cost the quorum.
+    #[error("{0}; {LINK_REMEDY}")]
+    LinkDown(Link),
+    /// The wait ends by itself, even if the link does not come up.
+    #[error("{0}; the update continues after at most {seconds} s", seconds = SETTLE_TIME.as_secs())]
+    LinkSettling(Link),
     /// The platform is not ready for a quick restart.
     #[error("the restart is being prepared: {0}")]
     Preparing(String),
@@ -199,6 +206,8 @@ impl WaitReason {
             Self::AlarmActive(_) => "AlarmActive",
             Self::NoLeader => "NoLeader",
             Self::NoSuccessor => "NoSuccessor",
+            Self::LinkDown(_) => "LinkDown",
+            Self::LinkSettling(_) => "LinkSettling",
             Self::Preparing(_) => "Preparing",
             Self::DataNotReady { .. } => "DataNotReady",
             Self::ClusterVersion { .. } => "ClusterVersion",
@@ -227,6 +236,8 @@ impl WaitReason {
             | Self::AlarmActive(_)
             | Self::NoLeader
             | Self::NoSuccessor
+            | Self::LinkDown(_)
+            | Self::LinkSettling(_)
             | Self::Preparing(_)
             | Self::DataNotReady { .. }
             | Self::ClusterVersion { .. } => false,

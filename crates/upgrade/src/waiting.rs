@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 
 use super::{MemberProblem, Needs, Round, Step, Wait, WaitReason};
+use crate::etcd::links::SETTLE_TIME;
 use crate::etcd::member::MemberName;
 use crate::etcd::size::{ASSUMED_BYTES, read_allowance};
 
@@ -63,6 +64,9 @@ impl Round<'_> {
         }
 
         let deadline = since + self.desired.limits.wait;
+        if let WaitReason::LinkDown(_) | WaitReason::LinkSettling(_) = why {
+            return Some(deadline + SETTLE_TIME);
+        }
         if let WaitReason::PreflightUnknown(_) | WaitReason::NotComparable(_) = why {
             // The retry hashes the entire database.
             return Some(deadline + self.observed.etcd.read_allowance());

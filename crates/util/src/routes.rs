@@ -104,7 +104,7 @@ pub const ROUTES: &[Route] = {
         route(Sidecar, "/backup/restorable", AuthenticatedOrLeaseReader, "Runs a test restore of the latest backup"),
         route(Sidecar, "/initialization/start", AuthenticatedOrPod, "Prepares the data directory of a stopped etcd"),
         route(Sidecar, "/initialization/status", AuthenticatedOrPod, "Returns the result of that preparation"),
-        route(Sidecar, "/initialization/authentication", AuthenticatedOrPod, "Reports whether the member waits for `spec.auth` to take effect"),
+        route(Sidecar, "/initialization/authentication", AuthenticatedOrPod, "Reports whether the member waits for `spec.auth` to take effect, or for the links to its peers"),
         route(StartEtcd, "/readyz", Anyone, "Reports whether the member serves clients"),
         route(StartEtcd, "/stop", CertificateOrPod, "Stops etcd"),
         route(Operator, "/healthz", Anyone, "Reports that the operator runs"),

@@ -11,6 +11,7 @@ mod lost_namespace;
 mod maintenance;
 mod manifests;
 mod minor_versions;
+mod networks;
 mod recovery;
 mod rollout;
 mod stalled_pull;

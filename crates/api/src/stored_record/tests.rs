@@ -150,6 +150,7 @@ fn records() -> impl Strategy<Value = Record> {
                 },
                 begun: None,
                 startup: Startup::default(),
+                links_awaited: None,
                 members,
                 waiting,
                 halt,

@@ -14,6 +14,7 @@ mod events;
 mod finding;
 mod judge;
 mod members;
+mod network;
 mod orders;
 pub(crate) mod page;
 mod pod;
@@ -73,6 +74,8 @@ pub struct DoctorInputs {
     pub live: Option<ClusterState>,
     /// The members that could not be queried, each with the error.
     pub unasked: BTreeMap<MemberName, String>,
+    /// The members whose sidecar cannot reach the API server, each with the error.
+    pub api_server_errors: BTreeMap<MemberName, String>,
     /// Excess access to the backup store, as detected by a sidecar.
     pub access: Lookup<Access>,
     pub has_several_nodes: Lookup<bool>,

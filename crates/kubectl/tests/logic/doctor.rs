@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot read fails")]
 
 mod corruption;
+mod network;
 mod overview;
 
 use std::collections::BTreeMap;
@@ -193,6 +194,7 @@ fn healthy() -> DoctorInputs {
         events: found(json!([])),
         live: None,
         unasked: BTreeMap::new(),
+        api_server_errors: BTreeMap::new(),
         access: Lookup::Found(Access {
             anybody_reads: Some(false),
             sees_other_buckets: Some(false),
@@ -216,6 +218,7 @@ fn status(id: u64) -> Status {
         term: 7,
         raft_index: 200_000,
         raft_applied_index: 200_000,
+        active_peers: None,
         revision: 105_000,
         db_size: 1400 * MIB,
         db_size_in_use: 1190 * MIB,

@@ -66,6 +66,7 @@ fn live(revision: i64) -> ClusterState {
         term: 7,
         raft_index: 1,
         raft_applied_index: 1,
+        active_peers: None,
         revision,
         db_size: 1,
         db_size_in_use: 1,

@@ -102,16 +102,23 @@ impl Pace {
                 | WaitReason::SnapshotQueued { .. }
                 | WaitReason::NotStarted { .. },
                 _,
-            ) => Self::Seldom,
+            )
+            | (WaitReason::LinkDown(_), true) => Self::Seldom,
             (WaitReason::PreflightUnknown(_) | WaitReason::NotComparable(_), true) => Self::Rarely,
             // A watch reports the end of the snapshot task.
             (
                 WaitReason::PreflightUnknown(_)
                 | WaitReason::NotComparable(_)
+                | WaitReason::LinkDown(_)
                 | WaitReason::SnapshotTaking(_),
                 false,
             )
-            | (WaitReason::SnapshotBackoff { .. } | WaitReason::Comparing(_), _)
+            | (
+                WaitReason::SnapshotBackoff { .. }
+                | WaitReason::Comparing(_)
+                | WaitReason::LinkSettling(_),
+                _,
+            )
             | (
                 WaitReason::SnapshotTaking(_)
                 | WaitReason::SnapshotVerifying(_)

@@ -118,10 +118,11 @@ type Rule = fn(&ScaleInInputs<'_>, &[Listed]) -> Option<ScaleInStep>;
 
 /// The preconditions, in order. Checks without side effects come first, and the hash comparison, which reads all data,
 /// comes last.
-const RULES: [Rule; 5] = [
+const RULES: [Rule; 6] = [
     require_named_members,
     require_no_alarms,
     require_healthy_remaining_members,
+    require_connected_remaining_members,
     require_snapshot,
     require_matching_hashes,
 ];
@@ -222,6 +223,21 @@ fn require_healthy_remaining_members(
         }
     }
     None
+}
+
+/// Waits while two remaining members cannot reach each other, because a leaving member may be the only leader that both
+/// can follow. A scale-in that tolerates a failed member is a repair, and does not wait.
+fn require_connected_remaining_members(
+    inputs: &ScaleInInputs<'_>,
+    _: &[Listed],
+) -> Option<ScaleInStep> {
+    if inputs.required_health == RequiredHealth::Majority {
+        return None;
+    }
+
+    let mut links = inputs.observed.etcd.broken_links().into_iter();
+    let link = links.find(|link| link.ends.iter().all(|end| inputs.stay.contains(end)))?;
+    Some(ScaleInStep::Wait(ScaleInBlocker::LinkDown(link)))
 }
 
 /// Takes a full snapshot before redundancy is reduced. Unlike an upgrade, a scale-in does not wait for verification.
@@ -386,6 +402,7 @@ impl ScaleInBlocker {
             | Self::Nameless(_)
             | Self::Alarm(_)
             | Self::Unhealthy { .. }
+            | Self::LinkDown(_)
             | Self::Eviction(_)
             | Self::SnapshotTaking(_)
             | Self::SnapshotFailed { .. }

@@ -166,7 +166,7 @@ impl Maintenance {
                 round.done(status.id);
             }
         }
-        let statuses: Vec<_> = cluster.answers().map(|(_, it)| it.into()).collect();
+        let statuses = defragment::Answered::all(cluster);
         let name_of = |id: MemberId| {
             let mut all = cluster.answers();
             let found = all.find(|(_, status)| status.id == id);
@@ -176,6 +176,7 @@ impl Maintenance {
         // Under NOSPACE, the upgrade cannot finish, and no writes can make a member lag and need a raft snapshot.
         if next != defragment::Next::Finished && !cluster.has_alarm(AlarmKind::NoSpace) {
             defragment::require_same_version(cluster).map_err(|_| TaskFailure::Rolling)?;
+            defragment::require_links(cluster)?;
         }
         Ok(match next {
             defragment::Next::TransferLeadership { from, to } => Next::HandOver {

@@ -3,6 +3,7 @@
 use druid_api::names;
 use druid_upgrade::MemberProblem;
 use druid_upgrade::etcd::cluster::AlarmKind;
+use druid_upgrade::etcd::links::{LINK_REMEDY, Link};
 use druid_upgrade::etcd::member::{MemberId, MemberName};
 use druid_upgrade::problem::Diagnostic;
 use thiserror::Error;
@@ -36,6 +37,9 @@ pub enum ScaleInBlocker {
         member: MemberName,
         problem: MemberProblem,
     },
+    /// Two remaining members cannot reach each other.
+    #[error("{0}")]
+    LinkDown(Link),
     /// The pod of a member is being evicted or deleted.
     #[error("pod {0} is being evicted or deleted")]
     Eviction(String),
@@ -75,6 +79,7 @@ impl Diagnostic for ScaleInBlocker {
             Self::Nameless(_) => "MemberNeverStarted",
             Self::Alarm(_) => "AlarmActive",
             Self::Unhealthy { .. } => "MemberUnwell",
+            Self::LinkDown(_) => "LinkDown",
             Self::Eviction(_) => "PodEvicted",
             Self::SnapshotTaking(_) => "SnapshotTaking",
             Self::SnapshotFailed { .. } => "SnapshotFailed",
@@ -103,6 +108,7 @@ impl Diagnostic for ScaleInBlocker {
             Self::Unhealthy { .. } => {
                 "check that its pod is running, or restore the previous spec.replicas".to_owned()
             }
+            Self::LinkDown(_) => LINK_REMEDY.to_owned(),
             Self::Eviction(_) => "wait for the pod to be recreated".to_owned(),
             Self::SnapshotTaking(_) => "wait for the snapshot to finish".to_owned(),
             Self::SnapshotFailed { name, .. } => format!(

@@ -103,6 +103,7 @@ fn answer(ordinal: u64) -> Status {
         term: 2,
         raft_index: 9,
         raft_applied_index: 9,
+        active_peers: None,
         revision: 5,
         db_size: 1,
         db_size_in_use: 1,

@@ -89,6 +89,7 @@ pub(super) fn is_progress(why: &WaitReason) -> bool {
         | WaitReason::SnapshotVerifying(_)
         | WaitReason::Comparing(_)
         | WaitReason::Preparing(_)
+        | WaitReason::LinkSettling(_)
         | WaitReason::GoingDown { .. }
         | WaitReason::NotStarted { .. }
         | WaitReason::ComingUp { .. }
@@ -108,6 +109,7 @@ pub(super) fn is_progress(why: &WaitReason) -> bool {
         | WaitReason::AlarmsUnknown(_)
         | WaitReason::AlarmActive(_)
         | WaitReason::NoLeader
+        | WaitReason::LinkDown(_)
         | WaitReason::NoSuccessor => false,
     }
 }

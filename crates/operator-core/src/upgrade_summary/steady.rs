@@ -52,6 +52,8 @@ fn wait_reason(why: &WaitReason) -> String {
         | WaitReason::AlarmActive(_)
         | WaitReason::NoLeader
         | WaitReason::NoSuccessor
+        | WaitReason::LinkDown(_)
+        | WaitReason::LinkSettling(_)
         | WaitReason::Preparing(_)
         | WaitReason::DataNotReady { .. } => why.to_string(),
     }

@@ -140,6 +140,8 @@ enum Action {
     /// This member's sidecar misbehaves on relayed calls until all faults end.
     Sidecar(usize, u16, SidecarFault),
     Image(ImageAction),
+    /// Two followers of the first Etcd cannot reach each other for this many seconds.
+    BreakLink(u16),
 }
 
 impl Action {
@@ -222,6 +224,10 @@ fn events(seed: u64) -> Vec<Event> {
         all.push((after, action));
     }
     add_gardener_conditions(seed, &mut rng, &mut all);
+    if seed % 3 == 2 {
+        let action = Action::BreakLink([30, 400][rng.random_range(0..2)]);
+        all.insert(rng.random_range(0..=all.len()), (0, action));
+    }
     all
 }
 
@@ -509,6 +515,7 @@ impl Simulation {
                 let pod = format!("{}-{member}", etcd(of));
                 self.cluster().fail(&pod, now + seconds(50));
             }
+            Action::BreakLink(long) => self.cluster().break_link(etcd(0), now + seconds(long)),
             Action::SlowVolumes(long) => self.cluster().volumes_from = now + seconds(long),
             Action::Busy(long) => self.occupy_task_queues(long),
             Action::Task(of, activity) => drop(self.cluster().create_task(etcd(of), activity)),
@@ -654,6 +661,7 @@ impl Simulation {
         let mut cluster = self.cluster();
         cluster.auth = None;
         cluster.sidecars.faults.clear();
+        cluster.repair_link();
         // A volume that cannot be expanded is an error until the permission is granted.
         cluster
             .server

@@ -1,5 +1,6 @@
 //! The readiness probe: etcd is ready while it serves a periodic linearizable read. `/readyz` also fails while
-//! the member waits for authentication, is stopping or is being defragmented, which keeps it out of the client Service.
+//! the member waits for authentication or for its links, is stopping or is being defragmented, which keeps it out of the
+//! client Service.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use druid_etcd::Tls;
 use druid_util::routes::{Access, Listener};
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
-use tokio::sync::mpsc;
+use tokio::sync::{SetOnce, mpsc};
 
 use super::settings::Settings;
 use super::{Args, StopRequest};
@@ -34,7 +35,7 @@ pub(crate) struct Probe {
     endpoint: String,
     tls: Tls,
     ready: AtomicBool,
-    ever: AtomicBool,
+    ever: SetOnce<()>,
     has_passed_gate: AtomicBool,
     stopping: AtomicBool,
     defragmenting: AtomicBool,
@@ -57,7 +58,7 @@ impl Probe {
                 key: given(&args.etcd_client_key_path),
             },
             ready: AtomicBool::new(false),
-            ever: AtomicBool::new(false),
+            ever: SetOnce::new(),
             has_passed_gate: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             defragmenting: AtomicBool::new(false),
@@ -73,7 +74,12 @@ impl Probe {
 
     /// Returns whether etcd has ever been ready.
     pub(crate) fn was_ready(&self) -> bool {
-        self.ever.load(Ordering::Relaxed)
+        self.ever.initialized()
+    }
+
+    /// Returns once etcd has been ready.
+    pub(crate) async fn first_readiness(&self) {
+        self.ever.wait().await;
     }
 
     pub(crate) fn set_gate_passed(&self) {
@@ -111,7 +117,8 @@ impl Probe {
     fn record(&self, ready: bool, why: &dyn std::fmt::Display) {
         if self.ready.swap(ready, Ordering::Relaxed) != ready {
             if ready {
-                self.ever.store(true, Ordering::Relaxed);
+                // Only the first readiness sets the value.
+                let _ = self.ever.set(());
                 tracing::info!("etcd is ready");
             } else {
                 tracing::warn!(%why, "etcd is no longer ready");

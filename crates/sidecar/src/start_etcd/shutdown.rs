@@ -16,6 +16,7 @@ use super::ready::Probe;
 use super::settings::Settings;
 use crate::api_server::runs_in_pod;
 use crate::clients::{Clients, ClientsError};
+use crate::links::link_end;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -25,7 +26,7 @@ enum TransferError {
     Clients(#[from] ClientsError),
     #[error(transparent)]
     Etcd(#[from] druid_etcd::Error),
-    #[error("no other voting member responds")]
+    #[error("no other voting member responds and reaches the others")]
     NoSuccessor,
     #[error("timed out after {TRANSFER_TIMEOUT:?}")]
     Timeout,
@@ -124,7 +125,7 @@ async fn query_candidate(clients: &Clients, member: &Member) -> Option<Candidate
         .ok()?;
     let status = client.status(REQUEST_TIMEOUT).await.ok()?;
     Some(Candidate {
-        id: status.id,
+        links: link_end(&client, status.id, REQUEST_TIMEOUT).await,
         leader: status.leader,
         is_learner: status.learner,
         applied_index: status.raft_applied_index,

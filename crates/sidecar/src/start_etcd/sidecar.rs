@@ -1,5 +1,5 @@
-//! The client with which `start-etcd` requests an initialization and the configuration, and waits for authentication. The
-//! sidecar may not be running yet, so failures are logged and retried indefinitely.
+//! The client with which `start-etcd` requests an initialization and the configuration, and waits until the member
+//! may enter the client Service. The sidecar may not be running yet, so failures are logged and retried indefinitely.
 
 use std::time::{Duration, Instant};
 

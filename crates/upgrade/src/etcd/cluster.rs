@@ -4,7 +4,7 @@
 //! processes of a rehearsal. [`DeepReads`] holds the checks that are slow or that write, which run only when a decision
 //! requests them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -137,6 +137,10 @@ pub struct Status {
     pub ready: Result<(), String>,
     /// The errors in the status response, such as alarms or a missing leader.
     pub errors: Vec<String>,
+    /// The peers that the member is connected to; see [`crate::etcd::links`]. `None` if its metrics are unreadable, or if
+    /// an earlier sidecar has relayed the status.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub active_peers: Option<BTreeSet<MemberId>>,
 }
 
 /// An entry of the member list.

@@ -23,6 +23,7 @@ fn status(id: u64, version: Version) -> Status {
         term: 5,
         raft_index: 1000,
         raft_applied_index: 1000,
+        active_peers: None,
         revision: 900,
         db_size: 10,
         db_size_in_use: 5,

@@ -230,6 +230,19 @@ fn members_diverge() {
 }
 
 #[test]
+fn links_between_followers_break() {
+    let changes = [Change::Up, Change::Down, Change::Same];
+    let faults = budget(|b| (b.link, b.expire, b.stale, b.flip) = (1, 1, 1, 1));
+    for (members, faults) in [(3, faults), (5, budget(|b| (b.link, b.expire) = (1, 1)))] {
+        let without_backup = Setup {
+            backup: false,
+            ..setup(members, faults)
+        };
+        search_changes("broken links", &changes, without_backup);
+    }
+}
+
+#[test]
 fn alarms_are_raised_and_cleared() {
     for members in [1, 3] {
         search(

@@ -67,6 +67,7 @@ pub(crate) struct Budget {
     pub(crate) alarm: u8,
     pub(crate) template: u8,
     pub(crate) image_vector: u8,
+    pub(crate) link: u8,
 }
 
 /// The parameters of one search.
@@ -224,6 +225,9 @@ pub(crate) enum Event {
     Repaired,
     Alarm,
     Disarmed,
+    /// Two followers can no longer reach each other.
+    LinkBreaks(usize, usize),
+    LinkReturns,
     ImageChecked,
     /// The image vector gets a wrong image for the new version, or a correct one again.
     ImageVectorChanges,
@@ -257,6 +261,7 @@ impl ModelState {
                 snapshot: SnapshotPhase::Absent,
                 diverged: false,
                 alarm: false,
+                broken_link: None,
                 image: if setup.broken == Broken::Image {
                     Image::Checking
                 } else {
@@ -365,6 +370,25 @@ impl ModelState {
         add_if(self.cluster.alarm, Event::Disarmed);
         add_if(self.cluster.image == Image::Checking, Event::ImageChecked);
         add_if(self.can_change_image(), Event::ImageVectorChanges);
+        events.extend(self.link_events());
+        events
+    }
+
+    /// A member that cannot reach the leader is unhealthy, which [`Event::Fails`] covers.
+    fn link_events(&self) -> Vec<Event> {
+        if self.cluster.broken_link.is_some() {
+            return vec![Event::LinkReturns];
+        }
+        if self.budget.link == 0 {
+            return Vec::new();
+        }
+
+        let followers = (0..self.cluster.members.len()).filter(|m| self.cluster.leader != Some(*m));
+        let mut events = Vec::new();
+        for one in followers.clone() {
+            let later = followers.clone().filter(|other| *other > one);
+            events.extend(later.map(|other| Event::LinkBreaks(one, other)));
+        }
         events
     }
 
@@ -441,6 +465,8 @@ impl ModelState {
             | Event::Diverge
             | Event::Repaired
             | Event::Alarm
+            | Event::LinkBreaks(..)
+            | Event::LinkReturns
             | Event::Disarmed => next.apply_to_cluster(event),
         }
         Ok((next, step))
@@ -495,6 +521,11 @@ impl ModelState {
                 self.cluster.alarm = true;
             }
             Event::Disarmed => self.cluster.alarm = false,
+            Event::LinkBreaks(one, other) => {
+                self.budget.link -= 1;
+                self.cluster.broken_link = Some([one, other]);
+            }
+            Event::LinkReturns => self.cluster.broken_link = None,
             Event::Start
             | Event::Engine
             | Event::EngineCrashesBeforeActing
@@ -607,6 +638,7 @@ impl ModelState {
         record.cleared = record.cleared.map(|_| PAST);
         record.begun = record.begun.take().map(|(what, _)| (what, PAST));
         record.waiting = record.waiting.take().map(|(code, _)| (code, PAST));
+        record.links_awaited = record.links_awaited.map(|_| PAST);
         if let Some(current) = &mut record.current {
             current.since = PAST;
         }
@@ -781,6 +813,7 @@ impl ModelState {
         next.captured = None;
         next.cluster.diverged = false;
         next.cluster.alarm = false;
+        next.cluster.broken_link = None;
         for m in 0..next.cluster.members.len() {
             if next.cluster.members[m].state == State::Gone {
                 next.create(m);

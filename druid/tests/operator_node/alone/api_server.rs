@@ -1,6 +1,7 @@
 //! The feature gate upgrades the Etcd of a kube-apiserver, and rolls it back.
 
 mod benchmark;
+mod drains;
 
 use std::time::{Duration, Instant};
 

@@ -115,6 +115,12 @@ pub enum Finding {
         report: CorruptionReport,
         is_recent_loss: bool,
     },
+    /// Two members cannot reach each other. Both serve through the leader, but the loss of the leader can cost the quorum.
+    #[error("{0}")]
+    LinkDown(String),
+    /// A sidecar cannot reach the Kubernetes API server. It cannot renew its Lease, and a new member does not start.
+    #[error("the sidecar of {} cannot reach the API server: {why}", members.join(", "))]
+    ApiServerUnreachable { members: Vec<String>, why: String },
     /// The database is full, and automatic maintenance has not freed enough space.
     #[error("{0}")]
     DatabaseFull(String),
@@ -419,6 +425,8 @@ impl Finding {
             Self::DataDiverged { .. } => "DataDiverged",
             Self::DataLost { .. } => "DataLost",
             Self::CorruptDataReplaced { .. } => "CorruptDataReplaced",
+            Self::LinkDown(_) => "LinkDown",
+            Self::ApiServerUnreachable { .. } => "APIServerUnreachable",
             Self::DatabaseFull(_) => "DatabaseFull",
             Self::RestoreTestFailed(_) => "RestoreTestFailed",
             Self::RestoreTestInconclusive(_) => "RestoreTestInconclusive",
@@ -542,6 +550,8 @@ impl Finding {
                 ..
             }
             | Self::MemberNotStarted(_)
+            | Self::LinkDown(_)
+            | Self::ApiServerUnreachable { .. }
             | Self::JoinBlocked { .. }
             | Self::RestoreTestInconclusive(_)
             | Self::LocalStoreOnSeveralNodes(_)

@@ -24,7 +24,7 @@ use super::members::{Member, live_state, members};
 use super::remedy::Target;
 use super::{
     CheckResult, Diagnosis, DoctorInputs, Gap, OverallHealth, Report, data_loss, databases,
-    election, events, orders, store_access, tasks, upgrade,
+    election, events, network, orders, store_access, tasks, upgrade,
 };
 use crate::logic::Progress;
 use crate::logic::etcd_object::annotation;
@@ -129,8 +129,10 @@ impl Judge {
                 report,
             };
             self.found.extend(corruption.finding());
+            self.found.extend(network::unreachable_api_server(observed));
             self.check_conditions(status, &reports, &report.cluster.alarms);
             self.cluster(status, report);
+            self.found.extend(network::broken_link(observed, status));
             self.check_blocked_join(observed, report);
             self.members(etcd, report);
         }
@@ -528,6 +530,7 @@ impl Judge {
             certificates: _,
             tasks: _,
             unasked: _,
+            api_server_errors: _,
             access: _,
             has_several_nodes: _,
         } = observed;

@@ -6,6 +6,7 @@ use druid_backup_core::timeline::TimelineId;
 use druid_operator_core::ops_task::{CompactionTarget, Maintenance};
 use druid_sidecar_core::recovery::{INSTRUCTION, Order, REPORT};
 use druid_upgrade::etcd::cluster::AlarmKind;
+use druid_upgrade::etcd::links::LINK_REMEDY;
 use druid_upgrade::etcd::member::MemberId;
 use druid_upgrade::problem::Diagnostic as _;
 use druid_upgrade::refusal::Refusal;
@@ -51,6 +52,8 @@ const PUBLIC_STORE_REMEDY: &str =
     "remove public access from the bucket and its objects, then rotate every secret stored in etcd";
 const WIDE_CREDENTIALS_REMEDY: &str =
     "limit the credentials to list, read, write and delete permissions on the backup bucket";
+
+const EGRESS_REMEDY: &str = "allow egress from the member pods to the API server; see docs/reference/network.md#required-connections";
 
 const CORRUPTION_RUNBOOK: &str = "docs/runbooks/corrupt-member.md";
 
@@ -527,12 +530,14 @@ impl Finding {
             Self::FieldsPruned(_) => vec![run("install druid's CRDs, then apply the manifest again", INSTALL_CRDS.to_owned())],
             Self::CrdPrunesFields(_) => vec![run("to use these fields, install druid's CRDs; gardenlet would revert that", INSTALL_CRDS.to_owned())],
             Self::CertificateName { .. } => vec![only("issue the certificate again with that DNS name, in the same Secret")],
-            Self::NoPodReady => vec![run("if the cluster is not just starting, find the cause", of.describe(&format!("-l {}={}", names::PART_OF, of.name)))],
+            Self::NoPodReady => vec![run("if the cluster is not just starting, find the cause", of.describe(&format!("-l {}={}", names::PART_OF, of.name))), run("if the pods run, their sidecars log why etcd has not started", of.sidecar_logs())],
             Self::Deleting => vec![only("if the deletion does not complete, check that the operator is running")],
             Self::Suspended => of.reconciliation("resume"),
             Self::NotReconciled => of.reconciliation("trigger"),
             Self::DataLost { .. } => of.data_lost(),
             Self::CorruptDataReplaced { .. } => of.corrupt_data_replaced(),
+            Self::LinkDown(_) => vec![run(LINK_REMEDY, of.kubectl("get networkpolicies"))],
+            Self::ApiServerUnreachable { .. } => vec![run(EGRESS_REMEDY, of.kubectl("get networkpolicies"))],
             Self::NoStore => vec![run("configure a backup store", of.edit("spec.backup.store", "edit"))],
             Self::StorePublic(_) => vec![only(PUBLIC_STORE_REMEDY)],
             Self::StoreCredentialsWide => vec![only(WIDE_CREDENTIALS_REMEDY)],

@@ -38,6 +38,7 @@ fn responding() -> DoctorInputs {
     let mut live = live();
     let lagging = Status {
         raft_applied_index: 199_988,
+        active_peers: None,
         ..status(3)
     };
     live.members.insert(name(2), Answer::Status(lagging));

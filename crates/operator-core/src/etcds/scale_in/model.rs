@@ -155,6 +155,7 @@ impl<const N: usize> ModelState<N> {
                 term: 1,
                 raft_index: 1,
                 raft_applied_index: 1,
+                active_peers: None,
                 revision: 1,
                 db_size: 1,
                 db_size_in_use: 1,

@@ -58,6 +58,14 @@ fn blocker_code(step: ScaleInStep) -> &'static str {
 }
 
 #[test]
+fn broken_link_blocks_a_scale_in_only_if_both_members_remain() {
+    let mut seen = seen();
+    seen.cut(2, 3);
+    assert_eq!(blocker_code(next(&seen, &[2, 3])), "LinkDown");
+    assert_eq!(removed_member(next(&seen, &[2])), Some(name(3)));
+}
+
+#[test]
 fn followers_are_removed_first_and_the_leader_after_a_leadership_transfer() {
     let mut seen = seen();
     assert_eq!(removed_member(next(&seen, &[1])), Some(name(3)));

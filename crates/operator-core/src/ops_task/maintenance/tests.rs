@@ -23,6 +23,7 @@ fn seen(change: impl FnOnce(&mut [Status; 3])) -> ClusterState {
         term: 2,
         raft_index: 900,
         raft_applied_index: 900,
+        active_peers: None,
         revision: 100,
         db_size: 30 << 20,
         db_size_in_use: 10 << 20,

@@ -134,6 +134,7 @@ impl ModelState {
                 term: 1,
                 raft_index: 1,
                 raft_applied_index: 1,
+                active_peers: None,
                 revision: self.revision,
                 db_size: 1,
                 db_size_in_use: 1,

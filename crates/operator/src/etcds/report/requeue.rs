@@ -6,8 +6,8 @@ use druid_api::conditions::{Kind, find};
 use druid_common::clock::now;
 use druid_operator_core::etcds::scale_in::ScaleInBlocker;
 use druid_operator_core::etcds::{Pace, StatusWrite, is_progressing, ready};
-use druid_operator_core::status::LeaseClocks;
 use druid_operator_core::status::operation::Outcome;
+use druid_operator_core::status::{LeaseClocks, has_broken_link};
 use druid_operator_core::tls::Handshakes;
 use druid_upgrade::Step;
 use jiff::{SignedDuration, Timestamp};
@@ -67,6 +67,10 @@ fn pace(view: &EtcdView<'_>, progress: Progress<'_>) -> Pace {
     // No watch reports that kubelet has refreshed a certificate.
     if !view.observed.objects.pods.is_empty() && view.status().is_some_and(Handshakes::are_failing)
     {
+        pace = pace.or(Pace::Seldom);
+    }
+    // A link that was down only between two heartbeats has changed no Lease.
+    if view.status().is_some_and(has_broken_link) {
         pace = pace.or(Pace::Seldom);
     }
     // No watch reports what the other Etcd of a move does.

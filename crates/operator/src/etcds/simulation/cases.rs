@@ -7,6 +7,7 @@ mod evictions;
 mod fence;
 mod gardener;
 mod images;
+mod links;
 mod other_tools;
 mod pod_policies;
 mod pruning;

@@ -3,6 +3,7 @@
 mod attempts;
 mod drain;
 mod kubelet;
+mod links;
 pub(super) mod pod_policy;
 mod registry;
 pub(super) mod relay;
@@ -130,6 +131,7 @@ pub(super) struct FakeCluster {
     /// How many seconds the members' clocks are behind the operator's.
     pub(super) clock_lag: i64,
     pub(super) sidecars: relay::Sidecars,
+    broken_link: Option<links::BrokenLink>,
     /// If set, operators start with the feature gate enabled.
     pub(super) rollout: Option<Policy>,
     pub(super) host_paths: HostPaths,
@@ -197,6 +199,7 @@ impl FakeCluster {
             db_size: 1,
             clock_lag: 0,
             sidecars: relay::Sidecars::default(),
+            broken_link: None,
             rollout: None,
             host_paths: HostPaths::default(),
             network_policies: NetworkPolicies::Unmanaged,
@@ -288,6 +291,9 @@ impl FakeCluster {
                 "{pod} is restarted while {} are away",
                 away.join(", ")
             ));
+        }
+        if self.stays_up(pod) && !stale {
+            self.check_links_without(pod);
         }
         if self.would_stall(etcd, pod) {
             self.breaks(format!("{pod} is restarted into a pull that does not end"));
@@ -811,6 +817,7 @@ impl Members {
                 learner: false,
                 ready: Ok(()),
                 errors: Vec::new(),
+                active_peers: Some(cluster.active_peers(&name.0)),
             };
             (name.clone(), Answer::Status(status))
         };
@@ -931,6 +938,9 @@ impl Members {
         let mut cluster = self.cluster();
         let found = cluster.members.iter().find(|(_, it)| it.number == to.0);
         let found = found.map(|(pod, it)| (it.etcd.clone(), pod.clone()));
+        if let Some((_, pod)) = &found {
+            cluster.check_new_leader(pod);
+        }
         cluster.leaders.extend(found);
     }
 

@@ -21,6 +21,7 @@ pub(crate) fn remedies(etcd: &Value, now: Timestamp) -> Result<Vec<String>, Stri
         events: Lookup::Missing,
         live: None,
         unasked: [].into(),
+        api_server_errors: [].into(),
         access: Lookup::Missing,
         election_leases: Lookup::Missing,
         has_several_nodes: Lookup::Missing,

@@ -3,8 +3,8 @@
 use druid_upgrade::etcd::version::{Direction, Version};
 use druid_upgrade::{Act, DesiredState, Halt, MemberProblem, Record, Step};
 
-use super::ModelState;
 use super::cluster::{Cluster, Image, Member, SnapshotPhase, State, number};
+use super::{ModelState, PAST};
 
 impl ModelState {
     /// Checks that a restart is safe. `is_repeat` is set if the member has already restarted and was not verified
@@ -42,7 +42,10 @@ impl ModelState {
         if is_other_disrupted && !restores_quorum {
             return violation("two members would be disrupted at once");
         }
-        if !is_single && cluster.leader == Some(m) {
+        if self.strands_others(m) && !is_reverting && !is_repeat {
+            return violation("two of the other members cannot reach each other");
+        }
+        if !is_single && cluster.leader == Some(m) && !self.ignores_broken_link() {
             return violation("the member is the leader");
         }
         // A member that is down gets the current spec even if its version is not the target.
@@ -83,6 +86,19 @@ impl ModelState {
             return violation("repeated without a fault");
         }
         self.check_policy(m, want)
+    }
+
+    /// A rollback that has waited for a broken link continues, and transfers no leadership.
+    fn ignores_broken_link(&self) -> bool {
+        self.cluster.disconnected_members().is_some()
+            && self.record.direction() == Direction::Downgrade
+            && self.record.links_awaited == Some(PAST)
+    }
+
+    fn strands_others(&self, m: usize) -> bool {
+        let ends = self.cluster.disconnected_members();
+        let are_others_disconnected = ends.is_some_and(|ends| !ends.contains(&m));
+        are_others_disconnected && self.cluster.is_up(m) && !self.ignores_broken_link()
     }
 
     /// In a half-finished upgrade, a changed spec can reach a member only together with the new version.
@@ -133,6 +149,9 @@ impl ModelState {
         }
         if self.is_reverting() {
             return Ok(());
+        }
+        if cluster.disconnected_members().is_some() {
+            return violation("two members cannot reach each other");
         }
         if cluster.members[to].pod != self.target {
             return violation("the successor is not on the target");

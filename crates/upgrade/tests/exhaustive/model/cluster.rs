@@ -99,6 +99,8 @@ pub(super) struct Cluster {
     pub(super) diverged: bool,
     pub(super) alarm: bool,
     pub(super) image: Image,
+    /// Two members that cannot reach each other.
+    pub(super) broken_link: Option<[usize; 2]>,
 }
 
 pub(super) fn name(member: usize) -> MemberName {
@@ -119,6 +121,16 @@ impl Cluster {
             .iter()
             .filter(|member| member.state == State::Up)
             .count()
+    }
+
+    pub(super) fn can_reach(&self, one: usize, other: usize) -> bool {
+        self.broken_link != Some([one.min(other), one.max(other)])
+    }
+
+    /// Returns the ends of the broken link, if both are up.
+    pub(super) fn disconnected_members(&self) -> Option<[usize; 2]> {
+        self.broken_link
+            .filter(|ends| ends.iter().all(|end| self.is_up(*end)))
     }
 
     pub(super) fn quorum(&self) -> usize {
@@ -178,6 +190,7 @@ impl Cluster {
         } = self.members[member];
         let version = lingering_version.unwrap_or(pod.version);
         let reports_storage = self.versions.job && version == self.versions.new;
+        let peers = (0..self.members.len()).filter(|peer| self.can_reach(member, *peer));
         Status {
             id: MemberId(member as u64 + 1),
             version,
@@ -197,6 +210,7 @@ impl Cluster {
             learner: false,
             ready: Ok(()),
             errors: Vec::new(),
+            active_peers: Some(peers.map(|peer| MemberId(peer as u64 + 1)).collect()),
         }
     }
 

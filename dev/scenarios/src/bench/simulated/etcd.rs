@@ -41,7 +41,13 @@ pub(super) fn answer(
             text(StatusCode::OK, &versions)
         }
         "readyz" => text(StatusCode::OK, &"ok"),
-        "metrics" => text(StatusCode::OK, &"etcd_server_quota_backend_bytes 8e+09"),
+        "metrics" => {
+            let peers = (0..cluster.members.len())
+                .map(|peer| format!("etcd_network_active_peers{{Remote=\"{:x}\"}} 1", id(peer)));
+            let mut lines = vec!["etcd_server_quota_backend_bytes 8e+09".to_owned()];
+            lines.extend(peers);
+            text(StatusCode::OK, &lines.join("\n"))
+        }
         "Status" => grpc(&Status {
             header,
             version,

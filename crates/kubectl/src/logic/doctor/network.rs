@@ -1,0 +1,37 @@
+//! Finds members that cannot reach each other, or the API server.
+
+use druid_api::EtcdStatus;
+use druid_api::conditions::{self, Kind};
+
+use super::DoctorInputs;
+use super::finding::{EvidenceSource, Finding};
+use super::members::live_state;
+
+/// The operator's condition counts only if the members' own reports are incomplete, because it is older.
+pub(super) fn broken_link(
+    observed: &DoctorInputs,
+    status: &EtcdStatus,
+) -> Option<(Finding, EvidenceSource)> {
+    if let Some(live) = live_state(observed) {
+        if let Some(links) = live.describe_broken_links() {
+            return Some((Finding::LinkDown(links), EvidenceSource::Answers));
+        }
+        if live.answers().all(|(_, it)| it.active_peers.is_some()) {
+            return None;
+        }
+    }
+
+    let condition = conditions::find(status, Kind::MembersConnected)?;
+    let evidence = EvidenceSource::condition(Kind::MembersConnected, condition);
+    Some((Finding::LinkDown(condition.message.clone()), evidence))
+}
+
+/// The sidecars usually share the cause, so the finding has the error of the first.
+pub(super) fn unreachable_api_server(observed: &DoctorInputs) -> Option<(Finding, EvidenceSource)> {
+    let errors = &observed.api_server_errors;
+    let finding = Finding::ApiServerUnreachable {
+        why: errors.values().next()?.clone(),
+        members: errors.keys().map(ToString::to_string).collect(),
+    };
+    Some((finding, EvidenceSource::Answers))
+}

@@ -1,0 +1,67 @@
+//! Tests the findings about blocked connections.
+
+use super::*;
+
+/// Returns responses in which the followers reach only the leader, or everybody.
+fn responses(are_followers_connected: bool) -> ClusterState {
+    let mut live = live();
+    for answer in live.members.values_mut() {
+        if let Answer::Status(status) = answer {
+            let reaches_all = are_followers_connected || status.id == status.leader;
+            let last_peer = if reaches_all { 3 } else { 1 };
+            status.active_peers = Some((1..=last_peer).map(MemberId).collect());
+        }
+    }
+    live
+}
+
+#[test]
+fn broken_link_is_named_although_all_members_serve() {
+    let seen = DoctorInputs {
+        live: Some(responses(false)),
+        ..healthy()
+    };
+    let report = diagnose(&seen, now());
+
+    assert_eq!(codes(&report), ["LinkDown"]);
+    assert_eq!(report.verdict, OverallHealth::Action);
+    let json = json!(report).to_string();
+    assert!(json.contains("main-1 and main-2 cannot reach each other"));
+}
+
+#[test]
+fn condition_counts_only_without_complete_responses() {
+    let mut etcd = etcd();
+    let conditions = etcd["status"]["conditions"].as_array_mut().unwrap();
+    let mut condition = conditions[0].clone();
+    condition["type"] = json!("MembersConnected");
+    condition["status"] = json!("False");
+    conditions.push(condition);
+
+    for (live, is_found) in [
+        (None, true),
+        (Some(live()), true),
+        (Some(responses(true)), false),
+    ] {
+        let seen = DoctorInputs {
+            etcd: EtcdObject::from(etcd.clone()),
+            live,
+            ..healthy()
+        };
+        let report = diagnose(&seen, now());
+        assert_eq!(codes(&report).contains(&"LinkDown"), is_found);
+    }
+}
+
+#[test]
+fn sidecar_without_access_to_the_api_server_is_named() {
+    let seen = DoctorInputs {
+        api_server_errors: [(name(1), "no response within 10s".to_owned())].into(),
+        ..healthy()
+    };
+    let report = diagnose(&seen, now());
+
+    assert_eq!(codes(&report), ["APIServerUnreachable"]);
+    let json = json!(report).to_string();
+    assert!(json.contains("main-1 cannot reach the API server"));
+}

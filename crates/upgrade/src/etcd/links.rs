@@ -1,0 +1,219 @@
+//! Whether the members can reach each other.
+//!
+//! A member's health proves only its link to the current leader. Two followers can both be healthy and unable to reach
+//! each other, for example while cluster DNS still returns the addresses of their previous pods. Stopping the leader then
+//! costs the quorum, and making one of them the leader cuts off the other.
+//!
+//! Links are not part of health. One broken link would mark two members, and block the repair of either.
+//!
+//! # Evidence
+//!
+//! Each member reports its *active peers* in the metric `etcd_network_active_peers`. That metric has the result of the
+//! last attempt to connect or to send, so one end alone proves nothing:
+//!
+//! - Raft works if only one end can connect, and the other end then reports the peer as inactive.
+//! - A connection attempt that times out after a later one has succeeded leaves a working peer inactive, until the next
+//!   reconnect (etcd #14523). A decision that waited for both ends without a limit could therefore wait forever.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use jiff::SignedDuration;
+
+use super::cluster::{Answered, ClusterState, Status};
+use super::member::{MemberId, MemberName};
+
+/// How long a link can take to come up after a pod has got a new address. This outlasts a DNS cache of 30 s, which is the
+/// default in Kubernetes and in Gardener, and etcd's retry.
+pub const SETTLE_TIME: SignedDuration = SignedDuration::from_secs(45);
+
+/// The state of the link between two members, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LinkState {
+    /// Both ends report the other as active.
+    Up,
+    /// Only one end does, or the metrics of an end are unreadable.
+    Unconfirmed,
+    /// Neither end does.
+    Down,
+}
+
+/// What one member reports about its links.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LinkEnd {
+    pub id: MemberId,
+    /// `None` if the metrics are unreadable.
+    pub active_peers: Option<BTreeSet<MemberId>>,
+}
+
+impl LinkEnd {
+    pub fn link_to(&self, other: &Self) -> LinkState {
+        LinkState::from_reports(self.reports_active(other.id), other.reports_active(self.id))
+    }
+
+    /// Returns `None` if the metrics are unreadable.
+    pub fn reports_active(&self, peer: MemberId) -> Option<bool> {
+        Some(self.active_peers.as_ref()?.contains(&peer))
+    }
+}
+
+impl LinkState {
+    fn from_reports(one: Option<bool>, other: Option<bool>) -> Self {
+        match (one, other) {
+            (Some(true), Some(true)) => Self::Up,
+            (Some(false), Some(false)) => Self::Down,
+            _ => Self::Unconfirmed,
+        }
+    }
+
+    fn between(one: &Status, other: &Status) -> Self {
+        let reports = |status: &Status, peer| Some(status.active_peers.as_ref()?.contains(&peer));
+        Self::from_reports(reports(one, other.id), reports(other, one.id))
+    }
+}
+
+/// A link that is not known to be up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Link {
+    pub state: LinkState,
+    /// In name order.
+    pub ends: [MemberName; 2],
+}
+
+impl Link {
+    pub fn is_down(&self) -> bool {
+        self.state == LinkState::Down
+    }
+
+    pub fn has_end(&self, member: &MemberName) -> bool {
+        self.ends.contains(member)
+    }
+}
+
+impl fmt::Display for Link {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [one, other] = &self.ends;
+        if self.is_down() {
+            write!(f, "{one} and {other} cannot reach each other")
+        } else {
+            write!(
+                f,
+                "the link between {one} and {other} is not confirmed by both"
+            )
+        }
+    }
+}
+
+/// What to do about a link that is down.
+pub const LINK_REMEDY: &str = "check DNS, NetworkPolicies and the peer port between their pods; after a pod is replaced, a \
+    DNS cache can cause this for 30 s";
+
+impl ClusterState {
+    /// Returns the links that are not known to be up, worst first.
+    ///
+    /// Only listed voters that respond are considered. The state of any other member is a matter of its health, and etcd
+    /// keeps the metric of a removed member.
+    pub fn doubtful_links(&self) -> Vec<Link> {
+        let voters: Vec<_> = self
+            .answers()
+            .filter(|(_, status)| self.is_listed_voter(status.id))
+            .collect();
+
+        let mut links = Vec::new();
+        for (index, (name, status)) in voters.iter().enumerate() {
+            for (peer_name, peer) in &voters[index + 1..] {
+                let state = LinkState::between(status, peer);
+                if state != LinkState::Up {
+                    let ends = [(*name).clone(), (*peer_name).clone()];
+                    links.push(Link { state, ends });
+                }
+            }
+        }
+
+        links.sort_by_key(|link| std::cmp::Reverse(link.state));
+        links
+    }
+
+    /// Returns the links that are known to be down.
+    pub fn broken_links(&self) -> Vec<Link> {
+        let mut links = self.doubtful_links();
+        links.retain(Link::is_down);
+        links
+    }
+
+    /// Describes the broken links, if there are any.
+    pub fn describe_broken_links(&self) -> Option<String> {
+        let links: Vec<_> = self.broken_links().iter().map(Link::to_string).collect();
+        (!links.is_empty()).then(|| links.join("; "))
+    }
+
+    fn is_listed_voter(&self, id: MemberId) -> bool {
+        match &self.membership {
+            Answered::Known(list) => list.iter().any(|member| member.id == id && !member.learner),
+            Answered::Unknown(_) => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::examples::{Changed as _, NEW, name, seen};
+
+    fn link(state: LinkState, one: u64, other: u64) -> Link {
+        let ends = [name(one), name(other)];
+        Link { state, ends }
+    }
+
+    #[test]
+    fn link_is_up_if_both_ends_report_it_and_down_if_neither_does() {
+        let mut cluster = seen(NEW);
+        assert_eq!(cluster.etcd.doubtful_links(), []);
+
+        cluster.deactivate(2, 3);
+        assert_eq!(
+            cluster.etcd.doubtful_links(),
+            [link(LinkState::Unconfirmed, 2, 3)]
+        );
+        assert_eq!(cluster.etcd.describe_broken_links(), None);
+
+        cluster.deactivate(3, 2);
+        assert_eq!(
+            cluster.etcd.describe_broken_links().unwrap(),
+            "m2 and m3 cannot reach each other"
+        );
+    }
+
+    #[test]
+    fn unreadable_metrics_confirm_no_link_and_the_broken_link_comes_first() {
+        let mut cluster = seen(NEW);
+        cluster.cut(2, 3);
+        cluster.status(1).active_peers = None;
+
+        let expected = [
+            link(LinkState::Down, 2, 3),
+            link(LinkState::Unconfirmed, 1, 2),
+            link(LinkState::Unconfirmed, 1, 3),
+        ];
+        assert_eq!(cluster.etcd.doubtful_links(), expected);
+    }
+
+    #[test]
+    fn silent_and_removed_members_and_learners_have_no_links() {
+        let mut cut = seen(NEW);
+        cut.cut(2, 3);
+
+        let mut silent = cut.clone();
+        silent.silent(3);
+        assert_eq!(silent.etcd.doubtful_links(), []);
+
+        let mut removed = cut.clone();
+        removed.status(3).id = MemberId(9);
+        assert_eq!(removed.etcd.doubtful_links(), []);
+
+        if let Answered::Known(list) = &mut cut.etcd.membership {
+            list[2].learner = true;
+        }
+        assert_eq!(cut.etcd.doubtful_links(), []);
+    }
+}
