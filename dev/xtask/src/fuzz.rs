@@ -14,7 +14,7 @@ const CARGO_FUZZ: &str = "0.13.2";
 
 #[derive(clap::Args)]
 pub(crate) struct Fuzz {
-    /// The fuzz target [default: all, in sequence]
+    /// The fuzz target: the name of a file in `dev/fuzz/fuzz_targets` [default: all, in sequence]
     target: Option<String>,
     /// The time to fuzz each target
     #[arg(long, default_value_t = 60)]

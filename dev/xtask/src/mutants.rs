@@ -39,9 +39,9 @@ impl Decision {
     fn files(self) -> &'static [&'static str] {
         match self {
             Self::Upgrade => &[
-                "crates/upgrade/src/{lib,attempt,completion,downgrade_job,health,order,preconditions,record,replacement,replacement/failure,snapshot,step,waiting}.rs",
+                "crates/upgrade/src/{lib,attempt,completion,connectivity,downgrade_job,health,order,preconditions,record,replacement,replacement/failure,snapshot,step,waiting}.rs",
                 "crates/upgrade/src/preflight.rs",
-                "crates/upgrade/src/etcd/{version,hashkv}.rs",
+                "crates/upgrade/src/etcd/{version,hashkv,links}.rs",
             ],
             Self::Order => &["crates/upgrade/src/order.rs"],
             Self::Retention => &[
