@@ -107,11 +107,6 @@ impl Clients {
         })
     }
 
-    /// Creates a client for the first cluster endpoint, which is the Etcd's own client Service.
-    pub(crate) fn connect_to_service(&self) -> Option<Result<Client, ClientsError>> {
-        Some(self.at(self.service.first()?.as_str()))
-    }
-
     /// Returns the clients for the cluster endpoints, and for those of `urls` that are valid.
     pub(crate) fn service_and(&self, urls: &[String]) -> Vec<Client> {
         let mut all = self.service();

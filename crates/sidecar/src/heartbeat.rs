@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_common::clock;
-use druid_etcd::Client;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_sidecar_core::auth::service_gate;
 use druid_sidecar_core::backup_report::{FAILURE, standing_patch};
@@ -13,9 +12,7 @@ use druid_sidecar_core::lease::{self, Heartbeat};
 use druid_sidecar_core::links;
 use druid_sidecar_core::replaced_objects::lease_uid;
 use druid_sidecar_core::shared::{Mark, Shared, VolumeRecord};
-use druid_upgrade::etcd::links::LinkEnd;
 use druid_upgrade::etcd::member::MemberId;
-use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -24,14 +21,11 @@ use super::clients::Clients;
 use super::data::{DataError, DataVolume};
 use super::leadership::Leadership;
 use super::leases::{DEADLINE, Leases};
-use super::links::{link_end, voters};
+use super::links::inactive_peers;
 use super::maintenance::Monitor;
 use super::members::listed;
 use super::mounted_config::{MountedError, Source};
 use super::snapshots::MemberSnapshots;
-
-/// Slow metrics must not delay a renewal.
-const METRICS_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Error)]
 enum HeartbeatError {
@@ -103,17 +97,6 @@ pub(crate) async fn run(
     }
 }
 
-/// A single member has no links, so its metrics are not read.
-async fn links_patch(local: &Client, id: MemberId, voters: &[MemberId]) -> Value {
-    let own = if voters.len() > 1 {
-        link_end(local, id, METRICS_TIMEOUT).await
-    } else {
-        let active_peers = None;
-        LinkEnd { id, active_peers }
-    };
-    links::heartbeat_patch(&own, voters)
-}
-
 async fn renew_member_lease(
     api: &ApiServer,
     clients: &Clients,
@@ -125,7 +108,7 @@ async fn renew_member_lease(
     let status = local.status(DEADLINE).await?;
     // A learner does not serve the member list, so fall back to the configured URLs.
     let members = local.member_list(DEADLINE).await.unwrap_or_default();
-    let voters = voters(&members);
+    let inactive_peers = inactive_peers(clients, status.id, &members).await;
     let members: Vec<_> = members.into_iter().map(listed).collect();
     let own = members.iter().find(|it| it.id == status.id);
     let peer_urls = own.map_or(config.peer_urls, |it| it.peer_urls.clone());
@@ -139,8 +122,7 @@ async fn renew_member_lease(
     reports.maintenance.report(&status, &mut patch).await;
     let authentication = service_gate::heartbeat_patch(reports.requires_authentication);
     lease::annotate(&mut patch, &authentication);
-    let links = links_patch(&local, status.id, &voters).await;
-    lease::annotate(&mut patch, &links);
+    lease::annotate(&mut patch, &links::heartbeat_patch(&inactive_peers));
     // etcd lists members only with quorum, so a member that is cut off or removed keeps its mark.
     if own.is_some() {
         let shared = Shared::observe(&config.name, ClusterId(status.cluster), &members);

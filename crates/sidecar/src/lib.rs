@@ -353,7 +353,11 @@ impl Shared {
                 source: self.source.clone(),
                 leases: Arc::clone(&self.leases),
             },
-            link_gate: links::LinkGate::new(Arc::clone(&self.clients)),
+            link_gate: links::LinkGate::new(
+                Arc::clone(&self.clients),
+                Arc::clone(&self.leases),
+                self.source.clone(),
+            ),
             initialization,
             leadership: self.leadership.clone(),
             snapshots,

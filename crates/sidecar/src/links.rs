@@ -1,23 +1,32 @@
 //! Observes the links of the local member, and holds back the first readiness of its pod until they are up.
 //! [`druid_sidecar_core::links`] explains the rule.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use druid_etcd::{self as etcd, Client, Member};
-use druid_sidecar_core::links::awaited_peers;
+use druid_sidecar_core::links::{Peer, awaited_peers, is_pod_ready};
 use druid_upgrade::etcd::links::{LinkEnd, SETTLE_TIME};
 use druid_upgrade::etcd::member::MemberId;
 use futures_util::future::join_all;
+use http::Uri;
+use serde_json::Value;
 use thiserror::Error;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
 
 use crate::clients::Clients;
+use crate::leases::Leases;
+use crate::mounted_config::Source;
 
 /// A previous address of a peer does not refuse connections, so a request to it takes this long.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// A slow response must not count as an empty Service, which refuses connections at once.
-const SERVICE_TIMEOUT: Duration = Duration::from_secs(3);
+/// This allows for one lost packet, which TCP sends again after a second.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A pod that cannot be read counts as not ready. The API server may depend on this member, so the wait is short.
+const POD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why the member stays out of the client Service.
 #[derive(Debug, Error)]
@@ -32,14 +41,18 @@ pub(crate) enum LinksPending {
 #[derive(Debug)]
 pub(crate) struct LinkGate {
     clients: Arc<Clients>,
+    leases: Arc<Leases>,
+    source: Source,
     started_at: Instant,
     is_open: AtomicBool,
 }
 
 impl LinkGate {
-    pub(crate) fn new(clients: Arc<Clients>) -> Self {
+    pub(crate) fn new(clients: Arc<Clients>, leases: Arc<Leases>, source: Source) -> Self {
         Self {
             clients,
+            leases,
+            source,
             started_at: Instant::now(),
             is_open: AtomicBool::new(false),
         }
@@ -51,38 +64,53 @@ impl LinkGate {
             return Ok(());
         }
 
-        if let Err(pending) = self.require_links().await
-            && self.is_any_member_in_service().await
-        {
-            return Err(pending);
-        }
-
+        self.require_links().await?;
         self.is_open.store(true, Ordering::Relaxed);
         Ok(())
     }
 
     async fn require_links(&self) -> Result<(), LinksPending> {
+        // No disruption budget protects a member without a pod.
+        if self.leases.api().is_none() {
+            return Ok(());
+        }
+
         let local = self.clients.local();
         let own_id = local.status(REQUEST_TIMEOUT).await?.id;
-        let mut others = local.member_list(REQUEST_TIMEOUT).await?;
-        others.retain(|member| !member.learner && member.id != own_id);
+        let members = local.member_list(REQUEST_TIMEOUT).await?;
+        let others = other_voters(&members, own_id);
         if others.is_empty() {
             return Ok(());
         }
 
         let (own, peers) = tokio::join!(
             link_end(&local, own_id, REQUEST_TIMEOUT),
-            join_all(others.iter().map(|member| self.query_peer(member))),
+            join_all(others.iter().map(|member| self.observe_peer(member))),
         );
-        let responding: Vec<_> = peers.into_iter().flatten().collect();
 
-        let awaited = awaited_peers(&own, &responding, &voters(&others));
+        let awaited = awaited_peers(&own, &peers);
         if awaited.is_empty() {
             return Ok(());
         }
-        others.retain(|member| awaited.contains(&member.id));
-        let names = others.into_iter().map(|member| member.name.0);
+        let names = awaited.iter().map(ToString::to_string);
         Err(LinksPending::Peers(names.collect()))
+    }
+
+    async fn observe_peer(&self, member: &Member) -> Peer {
+        let (pod, links) = tokio::join!(self.read_pod(member), self.query_peer(member));
+        Peer {
+            name: member.name.clone(),
+            is_pod_ready: pod.as_ref().is_some_and(is_pod_ready),
+            links,
+        }
+    }
+
+    /// The name of a member is that of its pod, after a prefix that all members of an Etcd share.
+    async fn read_pod(&self, member: &Member) -> Option<Value> {
+        let own_name = self.source.member_config().ok()?.name;
+        let prefix = own_name.0.strip_suffix(self.source.pod_name()?)?;
+        let pod = member.name.0.strip_prefix(prefix)?;
+        self.leases.api()?.pod(pod, POD_TIMEOUT).await
     }
 
     /// Returns `None` if the member does not respond. Another member may have its previous address.
@@ -94,14 +122,6 @@ impl LinkGate {
         }
         Some(link_end(&client, member.id, REQUEST_TIMEOUT).await)
     }
-
-    /// Opens a new connection, because an existing one stays with a member that has left the Service.
-    async fn is_any_member_in_service(&self) -> bool {
-        let Some(Ok(service)) = self.clients.connect_to_service() else {
-            return false;
-        };
-        service.status(SERVICE_TIMEOUT).await.is_ok()
-    }
 }
 
 /// Reads what the member `id` reports about its links.
@@ -110,7 +130,50 @@ pub(crate) async fn link_end(client: &Client, id: MemberId, deadline: Duration) 
     LinkEnd { id, active_peers }
 }
 
-pub(crate) fn voters(members: &[Member]) -> Vec<MemberId> {
+/// Returns the voters to which the local member has no link. This takes a few seconds at most, because it delays a heartbeat.
+pub(crate) async fn inactive_peers(
+    clients: &Clients,
+    own_id: MemberId,
+    members: &[Member],
+) -> BTreeSet<MemberId> {
+    let peers = other_voters(members, own_id);
+    if peers.is_empty() {
+        return BTreeSet::new();
+    }
+    let own = link_end(&clients.local(), own_id, REQUEST_TIMEOUT).await;
+
+    let checks = peers.into_iter().map(async |peer| {
+        let is_inactive =
+            own.reports_active(peer.id) == Some(false) || is_unreachable(clients, peer).await;
+        is_inactive.then_some(peer.id)
+    });
+    join_all(checks).await.into_iter().flatten().collect()
+}
+
+/// The sidecar shares etcd's network, and unlike etcd it notices dropped packets at once. It tries the client port first,
+/// because etcd logs a warning for each connection to a peer port that does not complete TLS.
+async fn is_unreachable(clients: &Clients, peer: &Member) -> bool {
+    if let Some(Ok(client)) = peer.client_urls.first().map(|url| clients.at(url))
+        && client.http().version(REQUEST_TIMEOUT).await.is_ok()
+    {
+        return false;
+    }
+
+    let attempts = join_all(peer.peer_urls.iter().map(|url| accepts_connections(url))).await;
+    !attempts.is_empty() && attempts.iter().all(|result| *result == Some(false))
+}
+
+/// Returns `None` if the name does not resolve. Open connections keep working without DNS.
+async fn accepts_connections(url: &str) -> Option<bool> {
+    let url: Uri = url.parse().ok()?;
+    let addresses = timeout(REQUEST_TIMEOUT, lookup_host(url.authority()?.as_str())).await;
+    let addresses: Vec<_> = addresses.ok()?.ok()?.collect();
+
+    let connection = timeout(CONNECT_TIMEOUT, TcpStream::connect(&addresses[..])).await;
+    Some(matches!(connection, Ok(Ok(_))))
+}
+
+fn other_voters(members: &[Member], own_id: MemberId) -> Vec<&Member> {
     let voters = members.iter().filter(|member| !member.learner);
-    voters.map(|member| member.id).collect()
+    voters.filter(|member| member.id != own_id).collect()
 }

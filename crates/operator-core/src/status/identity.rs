@@ -76,6 +76,7 @@ mod tests {
             loss: None,
             corruption: None,
             auth: None,
+            inactive_peers: [].into(),
             holder: Some(text.to_owned()),
             renewed: None,
         }

@@ -41,6 +41,7 @@ fn inputs() -> StatusInputs {
         loss: None,
         corruption: None,
         auth: None,
+        inactive_peers: [].into(),
         holder: Some(format!(
             "a{ordinal}:c1:{}",
             if ordinal == 0 { "Leader" } else { "Member" }

@@ -14,13 +14,16 @@
 //! - Raft works if only one end can connect, and the other end then reports the peer as inactive.
 //! - A connection attempt that times out after a later one has succeeded leaves a working peer inactive, until the next
 //!   reconnect (etcd #14523). A decision that waited for both ends without a limit could therefore wait forever.
+//! - Since 3.5, a peer stays active for minutes if the packets of an open connection are dropped (etcd #18052). A restart
+//!   ends that, and a rolling update restarts the followers before it transfers leadership. Reports about an idle cluster add
+//!   what the sidecars have found, with [`ClusterState::mark_inactive`].
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use jiff::SignedDuration;
 
-use super::cluster::{Answered, ClusterState, Status};
+use super::cluster::{Answer, Answered, ClusterState, Status};
 use super::member::{MemberId, MemberName};
 
 /// How long a link can take to come up after a pod has got a new address. This outlasts a DNS cache of 30 s, which is the
@@ -145,6 +148,15 @@ impl ClusterState {
     pub fn describe_broken_links(&self) -> Option<String> {
         let links: Vec<_> = self.broken_links().iter().map(Link::to_string).collect();
         (!links.is_empty()).then(|| links.join("; "))
+    }
+
+    /// Corrects the active peers of a member with other evidence.
+    pub fn mark_inactive(&mut self, member: &MemberName, inactive: &BTreeSet<MemberId>) {
+        if let Some(Answer::Status(status)) = self.members.get_mut(member)
+            && let Some(active) = &mut status.active_peers
+        {
+            active.retain(|peer| !inactive.contains(peer));
+        }
     }
 
     fn is_listed_voter(&self, id: MemberId) -> bool {

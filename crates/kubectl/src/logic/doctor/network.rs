@@ -2,6 +2,11 @@
 
 use druid_api::EtcdStatus;
 use druid_api::conditions::{self, Kind};
+use druid_operator_core::status::Lookup;
+use druid_sidecar_core::links::inactive_peers;
+use druid_upgrade::etcd::cluster::ClusterState;
+use druid_upgrade::etcd::member::MemberName;
+use kube_core::ResourceExt as _;
 
 use super::DoctorInputs;
 use super::finding::{EvidenceSource, Finding};
@@ -13,7 +18,7 @@ pub(super) fn broken_link(
     status: &EtcdStatus,
 ) -> Option<(Finding, EvidenceSource)> {
     if let Some(live) = live_state(observed) {
-        if let Some(links) = live.describe_broken_links() {
+        if let Some(links) = with_sidecar_reports(live, observed).describe_broken_links() {
             return Some((Finding::LinkDown(links), EvidenceSource::Answers));
         }
         if live.answers().all(|(_, it)| it.active_peers.is_some()) {
@@ -24,6 +29,17 @@ pub(super) fn broken_link(
     let condition = conditions::find(status, Kind::MembersConnected)?;
     let evidence = EvidenceSource::condition(Kind::MembersConnected, condition);
     Some((Finding::LinkDown(condition.message.clone()), evidence))
+}
+
+fn with_sidecar_reports(live: &ClusterState, observed: &DoctorInputs) -> ClusterState {
+    let mut cluster = live.clone();
+    if let Lookup::Found(leases) = &observed.leases {
+        for lease in leases {
+            let member = MemberName(lease.name_any());
+            cluster.mark_inactive(&member, &inactive_peers(lease.annotations()));
+        }
+    }
+    cluster
 }
 
 /// The sidecars usually share the cause, so the finding has the error of the first.

@@ -1,5 +1,7 @@
 //! Tests the findings about blocked connections.
 
+use druid_sidecar_core::links::heartbeat_patch;
+
 use super::*;
 
 /// Returns responses in which the followers reach only the leader, or everybody.
@@ -27,6 +29,21 @@ fn broken_link_is_named_although_all_members_serve() {
     assert_eq!(report.verdict, OverallHealth::Action);
     let json = json!(report).to_string();
     assert!(json.contains("main-1 and main-2 cannot reach each other"));
+}
+
+#[test]
+fn sidecars_reveal_a_broken_link_that_etcd_has_not_noticed() {
+    let mut leases = leases([3, 5, 8], 41);
+    annotate(&mut leases[1], &heartbeat_patch(&[MemberId(3)].into()));
+    let seen = |leases: &Value| DoctorInputs {
+        live: Some(responses(true)),
+        leases: found(leases.clone()),
+        ..healthy()
+    };
+    assert!(codes(&diagnose(&seen(&leases), now())).is_empty());
+
+    annotate(&mut leases[2], &heartbeat_patch(&[MemberId(2)].into()));
+    assert_eq!(codes(&diagnose(&seen(&leases), now())), ["LinkDown"]);
 }
 
 #[test]

@@ -38,6 +38,7 @@ fn a_lease() -> impl Strategy<Value = Option<MemberLease>> {
         loss: None,
         corruption: None,
         auth: None,
+        inactive_peers: [].into(),
         holder,
         renewed: renewed.map(at),
     }))
