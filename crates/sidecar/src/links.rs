@@ -64,7 +64,13 @@ impl LinkGate {
             return Ok(());
         }
 
-        self.require_links().await?;
+        match self.require_links().await {
+            // A sidecar that etcd rejects cannot know whether the clients depend on this pod.
+            Err(LinksPending::Local(error)) if !error.is_retryable() => {
+                tracing::warn!(%error, "skipping the wait for the links to the other members");
+            }
+            checked => checked?,
+        }
         self.is_open.store(true, Ordering::Relaxed);
         Ok(())
     }
