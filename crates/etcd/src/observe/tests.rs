@@ -169,11 +169,14 @@ mod timing {
             let started = Instant::now();
             for (_, client) in &members {
                 client.status(D).await.unwrap();
+                client.http().metrics(D).await.unwrap();
             }
             one_each = one_each.min(started.elapsed());
         }
-        eprintln!("an observation took {observation:?}, a request to each member {one_each:?}");
-        assert!(observation < 12 * one_each);
+        eprintln!(
+            "an observation took {observation:?}, the status and metrics of each member {one_each:?}"
+        );
+        assert!(observation < 2 * one_each);
     }
 
     #[tokio::test]

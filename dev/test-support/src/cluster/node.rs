@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, OnceLock};
 
-use testbed::cluster::{DnsCache, Node, NodeError, Storage, Traces};
+use testbed::cluster::{DnsCache, Node, NodeError, Storage, Traces, Worker};
 use testbed::image;
 
 use super::{Cluster, Running};
@@ -123,6 +123,17 @@ impl Cluster {
     /// Returns the directory that has one subdirectory per volume.
     pub fn volumes(&self) -> PathBuf {
         self.the_node().volumes()
+    }
+
+    /// Returns each node's directory of container logs.
+    pub fn pod_log_directories(&self) -> Vec<PathBuf> {
+        let node = self.the_node();
+        let layouts = match node.workers() {
+            [] => vec![node.layout().clone()],
+            workers => workers.iter().map(Worker::layout).collect(),
+        };
+        let directories = layouts.iter().map(|it| it.directory().join("var/log/pods"));
+        directories.collect()
     }
 
     /// Runs a command on the node without checking the exit code.

@@ -90,12 +90,7 @@ impl MemberLogs {
     /// Follows the logs from their current end.
     pub(super) fn follow(runtime: &Runtime, ns: &Namespace, etcd: &str) -> Self {
         let files = Arc::new(Mutex::new(LogFiles {
-            directory: ns
-                .operator
-                .cluster
-                .layout()
-                .directory()
-                .join("var/log/pods"),
+            directories: ns.operator.cluster.pod_log_directories(),
             pod_prefix: format!("{}_{etcd}-", ns.name),
             by_inode: BTreeMap::new(),
         }));
@@ -134,14 +129,15 @@ async fn scan(files: Arc<Mutex<LogFiles>>) {
 
 /// The files `NAMESPACE_POD_UID/etcd/RESTART.log`. They are kept open, because the kubelet rotates and deletes them.
 struct LogFiles {
-    directory: PathBuf,
+    directories: Vec<PathBuf>,
     pod_prefix: String,
     by_inode: BTreeMap<u64, File>,
 }
 
 impl LogFiles {
     fn open_new(&mut self) {
-        let logs = entries(&self.directory)
+        let pods = self.directories.iter().flat_map(|it| entries(it));
+        let logs = pods
             .filter(|pod| {
                 pod.file_name()
                     .to_string_lossy()
