@@ -103,6 +103,8 @@ pub(crate) fn run(options: &Mutants) -> Result<ExitCode, Box<dyn std::error::Err
     let mut mutants = Command::new(command::installed("cargo-mutants", CARGO_MUTANTS)?);
     mutants
         .args(["mutants", "--no-shuffle", "--colors", "never"])
+        // Each job copies the tree, which would include the builds and the corpus of the fuzz targets.
+        .arg("--gitignore=true")
         .args(decision.packages())
         .args(["--timeout", "300", "--output"])
         .arg(&found)
