@@ -76,13 +76,13 @@ const DOWNGRADE_JOB: &str = "cluster has a downgrade job in progress";
 /// The ping interval while calls are in flight. etcd disconnects clients that ping more often than every 5 s.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
-/// The HTTP/2 flow control window of one response. It allows 140 MB/s at a round-trip time of 60 ms, and uses that much
-/// memory only if the reader is slower than the network. An adaptive window would let one stream block the others.
-const STREAM_WINDOW_BYTES: u32 = 8 << 20;
+/// The HTTP/2 flow control window of one response. It allows 250 MB/s at a round-trip time of 2 ms. With a larger
+/// window, a sidecar retains more heap after a snapshot.
+const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 
-/// The window for a member in the same cluster. It allows 250 MB/s at a round-trip time of 2 ms. With a larger window, a
-/// sidecar retains more heap after a snapshot.
-const NEARBY_STREAM_WINDOW_BYTES: u32 = 512 << 10;
+/// The window for a member that may be far away. It allows 140 MB/s at a round-trip time of 60 ms, and uses that much
+/// memory only if the reader is slower than the network. An adaptive window would let one stream block the others.
+const REMOTE_STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
 /// A client for one member. Clones are cheap and share one connection, which is established on first use.
 #[derive(Clone, Debug)]
@@ -127,9 +127,10 @@ impl Client {
         Self::with_window(endpoint, tls, STREAM_WINDOW_BYTES)
     }
 
-    /// Like [`Self::new`], for a long-running process that has a low latency to the member.
-    pub fn nearby(endpoint: Endpoint, tls: Option<&TlsConfig>) -> Result<Self, Error> {
-        Self::with_window(endpoint, tls, NEARBY_STREAM_WINDOW_BYTES)
+    /// Like [`Self::new`], for downloads over a link with a high latency. Such a client must not read the member's
+    /// database file, because [`live_database`] relies on the smaller window to hold a transaction open.
+    pub fn remote(endpoint: Endpoint, tls: Option<&TlsConfig>) -> Result<Self, Error> {
+        Self::with_window(endpoint, tls, REMOTE_STREAM_WINDOW_BYTES)
     }
 
     fn with_window(

@@ -121,7 +121,7 @@ impl Clients {
             source,
         })?;
         let config = self.with(|cached| cached.config.clone());
-        Ok(Client::nearby(endpoint, config.as_ref())?.with_login(self.login.as_ref()))
+        Ok(Client::new(endpoint, config.as_ref())?.with_login(self.login.as_ref()))
     }
 
     /// Returns a client for the first of a member's URLs that responds, or for the last URL if none does. Not every
@@ -180,7 +180,7 @@ fn build_clients(
     let stamp = stamp(tls);
     let config = tls.read()?;
     let client = |endpoint: &Endpoint| {
-        let client = Client::nearby(endpoint.clone(), config.as_ref());
+        let client = Client::new(endpoint.clone(), config.as_ref());
         client.map(|it| it.with_login(login))
     };
     Ok(CachedClients {

@@ -204,7 +204,8 @@ impl Args {
             key: self.key.clone(),
         });
         let tls = tls.read()?;
-        let client = |endpoint| Ok(Client::new(endpoint, tls.as_ref())?.with_login(login.as_ref()));
+        let client =
+            |endpoint| Ok(Client::remote(endpoint, tls.as_ref())?.with_login(login.as_ref()));
         endpoints.into_iter().map(client).collect()
     }
 
