@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use testbed::cluster::DnsCache;
+
 use super::environment::Environment;
 use super::faults::Faults;
 use super::load::Load;
@@ -217,7 +219,9 @@ impl<'a> Run<'a> {
                         seconds_since_first_fault: first.elapsed().as_secs(),
                         seconds_since_last_fault: seconds,
                     });
-                    return Ok(());
+
+                    // The final check reads each member by its name, which must not resolve to a previous pod.
+                    return Ok(self.environment.node.set_dns_cache(DnsCache::Off)?);
                 }
                 Some(what) if self.last_fault.elapsed() > RECOVERY_TIMEOUT => {
                     self.result.not_whole = Some((seconds, what));
