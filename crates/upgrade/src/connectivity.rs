@@ -30,7 +30,7 @@ impl Round<'_> {
     /// Returns `None` once the attempt may continue although `link` is not known to be up.
     pub(super) fn await_link(&mut self, link: Link) -> Option<Step> {
         if link.is_down() && !self.is_repair() {
-            // If the metrics become unreadable, the limited wait starts anew.
+            // If the metrics become unreadable, the limited wait starts again.
             self.record.links_awaited = None;
             return Some(self.wait(WaitReason::LinkDown(link)));
         }

@@ -301,7 +301,7 @@ impl Round<'_> {
     /// Ends a verified replacement. Halts if the member was reverted from a version that is still the target.
     fn finish_replacement(&mut self, replacement: Replacement) -> Option<Step> {
         self.record.current = None;
-        // The member may have a new address, so the wait for its links starts anew.
+        // The member may have a new address, so the wait for its links starts again.
         self.record.links_awaited = None;
 
         let Replacement {
