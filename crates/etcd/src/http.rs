@@ -263,8 +263,7 @@ fn active_peer(line: &str) -> Option<MemberId> {
     let (id, _) = remote.split_once('"')?;
 
     let is_active = value.trim().parse::<f64>().ok()? >= 1.0;
-    let id = u64::from_str_radix(id, 16).ok()?;
-    is_active.then_some(MemberId(id))
+    is_active.then_some(MemberId::from_hex(id)?)
 }
 
 /// A member's count of completed compactions.

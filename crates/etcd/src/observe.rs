@@ -92,6 +92,7 @@ fn unlisted(members: BTreeMap<MemberName, Answer>, why: String) -> ClusterState 
         members,
         membership: Answered::Unknown(why.clone()),
         alarms: Answered::Unknown(why),
+        has_new_pod: false,
     }
 }
 

@@ -42,7 +42,7 @@ mod upgrade_slots;
 pub mod volume_check;
 
 pub use super::images::{BASE, NEXT};
-pub use super::pods::{has_address, ready};
+pub use super::pods::{has_address, is_new, ready};
 pub use approval::{Approval, TargetInputs, VersionTarget, has_approval_expired};
 pub use catalog::{Catalog, NoImage};
 pub use conflicts::Conflicts;

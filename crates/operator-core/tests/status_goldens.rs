@@ -159,7 +159,6 @@ fn member_leases(leases: &BTreeMap<String, Value>) -> BTreeMap<MemberName, Membe
                     loss: None,
                     corruption: None,
                     auth: None,
-                    inactive_peers: [].into(),
                     holder,
                     renewed,
                 },

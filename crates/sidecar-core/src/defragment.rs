@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use druid_upgrade::etcd::cluster::{self, AlarmKind, Answer, ClusterState};
 use druid_upgrade::etcd::health::Unhealthy;
+use druid_upgrade::etcd::links;
 use druid_upgrade::etcd::member::MemberId;
 use thiserror::Error;
 
@@ -164,7 +165,7 @@ pub fn require_healthy(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
     Ok(())
 }
 
-/// Checks that no link between two members is down, because a round transfers leadership.
+/// Checks that no link between two members is down or may still come up, because a round transfers leadership.
 ///
 /// Under NOSPACE, the round is a repair and no write succeeds anyway. It then continues, and defragments the leader
 /// without a transfer if no other member can lead.
@@ -172,7 +173,7 @@ pub fn require_healthy(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
 /// # Errors
 /// Names the broken links.
 pub fn require_links(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
-    match seen.describe_broken_links() {
+    match links::describe(&seen.blocking_links()) {
         Some(links) if !seen.has_alarm(AlarmKind::NoSpace) => {
             Err(DefragmentBlocker::Because(links))
         }

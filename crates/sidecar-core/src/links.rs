@@ -21,7 +21,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use druid_upgrade::etcd::links::{LinkEnd, LinkState};
 use druid_upgrade::etcd::member::{MemberId, MemberName};
+use serde::Deserialize as _;
 use serde_json::{Value, json};
+
+use crate::lease::LeaseState;
 
 /// The annotation of a member Lease that lists the voters that etcd reports as inactive, or that the sidecar cannot reach.
 /// Its change makes the operator query the members.
@@ -69,10 +72,14 @@ pub fn heartbeat_patch(inactive: &BTreeSet<MemberId>) -> Value {
 /// Reads what [`heartbeat_patch`] has written, and skips invalid entries.
 pub fn inactive_peers(annotations: &BTreeMap<String, String>) -> BTreeSet<MemberId> {
     let ids = annotations.get(INACTIVE_PEERS).map_or("", String::as_str);
-    ids.split(',')
-        .filter_map(|id| u64::from_str_radix(id, 16).ok())
-        .map(MemberId)
-        .collect()
+    ids.split(',').filter_map(MemberId::from_hex).collect()
+}
+
+/// Returns the member that holds a Lease, and its [`inactive_peers`].
+pub fn probe_report(lease: &Value) -> Option<(MemberId, BTreeSet<MemberId>)> {
+    let annotations = BTreeMap::deserialize(&lease["metadata"]["annotations"]).ok()?;
+    let member = LeaseState::of(lease).member()?;
+    Some((member, inactive_peers(&annotations)))
 }
 
 #[cfg(test)]
@@ -135,5 +142,9 @@ pub(crate) mod tests {
 
         let written = serde_json::from_value(annotations(&two)).unwrap();
         assert_eq!(inactive_peers(&written), two);
+
+        let mut lease = heartbeat_patch(&two);
+        lease["spec"] = json!({ "holderIdentity": "c:7:Member" });
+        assert_eq!(probe_report(&lease), Some((MemberId(12), two)));
     }
 }

@@ -88,6 +88,7 @@ pub fn merge(answers: BTreeMap<MemberName, MemberAnswer>) -> Option<ClusterState
         members: BTreeMap::from([(name, first.member)]),
         membership: first.membership,
         alarms: first.alarms,
+        has_new_pod: false,
     };
     for (name, answer) in all {
         joined.members.insert(name, answer.member);
@@ -133,6 +134,7 @@ mod tests {
             .into(),
             membership: Answered::Unknown(why.to_owned()),
             alarms: Answered::Unknown(why.to_owned()),
+            has_new_pod: false,
         }
     }
 

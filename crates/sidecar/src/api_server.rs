@@ -113,6 +113,12 @@ impl ApiServer {
         }))
     }
 
+    /// Uses the pod's service account and namespace, for a container without the sidecar's environment variables.
+    pub(crate) fn from_service_account() -> Option<Self> {
+        let namespace = std::fs::read_to_string(Path::new(SERVICE_ACCOUNT_DIR).join("namespace"));
+        Self::find(None, namespace.ok()?.trim().to_owned()).ok()?
+    }
+
     /// Returns why the API server is unreachable. No Lease can report that.
     pub(crate) fn outage(&self) -> Option<String> {
         let outage = self.outage.lock();

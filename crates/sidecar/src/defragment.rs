@@ -30,6 +30,7 @@ use tokio::sync::watch;
 use super::clients::{Clients, ClientsError};
 use super::delegate::Delegate;
 use super::leadership::Leadership;
+use super::links::read_probes;
 
 pub(super) use request::OperatorRequests;
 
@@ -241,13 +242,19 @@ impl Defragmenter {
     /// Returns the status and client of every member. Fails if a member is unhealthy, because a task or another sidecar
     /// may be defragmenting it.
     async fn healthy_members(&self) -> Result<Vec<(Answered, Client)>, RoundError> {
-        let (members, seen) = healthy_cluster(&self.sidecars.clients).await?;
+        let (members, mut seen) = healthy_cluster(&self.sidecars.clients).await?;
         for (name, client) in members.iter().filter(|_| members.len() > 1) {
             let started = client.http().start_time(REQUEST_TIMEOUT).await?;
             let now = clock::now().as_second().unsigned_abs();
             if started.is_some_and(|it| now.abs_diff(it) < self.min_uptime.as_secs()) {
                 return Err(RoundError::RecentStart(name.clone()));
             }
+        }
+
+        if let Some(api) = self.operator.as_ref().and_then(|it| it.leases.api()) {
+            let local = self.sidecars.clients.local();
+            let listed = local.member_list(REQUEST_TIMEOUT).await?;
+            seen.correct_links(&read_probes(api, &listed).await);
         }
         require_links(&seen).map_err(HealthError::from)?;
 

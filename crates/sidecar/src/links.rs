@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use druid_etcd::{self as etcd, Client, Member};
-use druid_sidecar_core::links::{Peer, awaited_peers, is_pod_ready};
-use druid_upgrade::etcd::links::{LinkEnd, SETTLE_TIME};
+use druid_sidecar_core::links::{Peer, awaited_peers, is_pod_ready, probe_report};
+use druid_upgrade::etcd::links::{LinkEnd, LinkProbes, SETTLE_TIME};
 use druid_upgrade::etcd::member::MemberId;
 use futures_util::future::join_all;
 use http::Uri;
@@ -17,6 +17,7 @@ use thiserror::Error;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
+use crate::api_server::ApiServer;
 use crate::clients::Clients;
 use crate::leases::Leases;
 use crate::mounted_config::Source;
@@ -134,6 +135,15 @@ impl LinkGate {
 pub(crate) async fn link_end(client: &Client, id: MemberId, deadline: Duration) -> LinkEnd {
     let active_peers = client.http().active_peers(deadline).await.ok();
     LinkEnd { id, active_peers }
+}
+
+/// Reads what the sidecars of these members have found. A Lease that is unreadable or late adds nothing.
+pub(crate) async fn read_probes(api: &ApiServer, members: &[Member]) -> LinkProbes {
+    let reads = members
+        .iter()
+        .map(|member| api.lease(&member.name.0, REQUEST_TIMEOUT));
+    let leases = join_all(reads).await;
+    leases.iter().flatten().filter_map(probe_report).collect()
 }
 
 /// Returns the voters to which the local member has no link. This takes a few seconds at most, because it delays a heartbeat.

@@ -18,13 +18,13 @@ use crate::etcd::version::Direction;
 impl Round<'_> {
     /// Returns the worst link that the quorum can depend on while `member` is stopped.
     pub(super) fn worst_link_without(&self, member: &MemberName) -> Option<Link> {
-        let links = self.observed.etcd.doubtful_links();
+        let links = self.observed.etcd.links_not_up();
         links.into_iter().find(|link| !link.has_end(member))
     }
 
     /// Returns the worst link of all. A new leader needs its own links, and the restart of the previous one all others.
     pub(super) fn worst_link(&self) -> Option<Link> {
-        self.observed.etcd.doubtful_links().into_iter().next()
+        self.observed.etcd.links_not_up().into_iter().next()
     }
 
     /// Returns `None` once the attempt may continue although `link` is not known to be up.

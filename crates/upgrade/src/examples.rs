@@ -80,6 +80,7 @@ pub fn seen(version: Version) -> Observation {
                 .collect(),
             membership: Answered::Known(members.map(listed).collect()),
             alarms: Answered::Known(Vec::new()),
+            has_new_pod: false,
         },
         snapshot_name: String::new(),
         snapshot: SnapshotWork::Absent,

@@ -46,7 +46,7 @@ pub struct StoredMember {
 /// Reads a key of the buckets `members` and `members_removed`.
 pub fn id(key: &[u8]) -> Option<MemberId> {
     let digits = std::str::from_utf8(key).ok()?;
-    u64::from_str_radix(digits, 16).ok().map(MemberId)
+    MemberId::from_hex(digits)
 }
 
 /// Parses a row of the bucket `members`. Returns `None` if it is malformed.

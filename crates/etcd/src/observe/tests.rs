@@ -146,6 +146,7 @@ async fn response_skew_is_not_lag_but_a_stuck_member_lags() {
         members: first.into(),
         membership: Answered::Unknown(String::new()),
         alarms: Answered::Unknown(String::new()),
+        has_new_pod: false,
     };
     confirm_lag(&members, &mut seen, D).await;
     let lags: Vec<_> = seen.answers().map(|(_, it)| seen.lag(it)).collect();

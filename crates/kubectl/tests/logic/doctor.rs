@@ -247,6 +247,7 @@ fn live() -> ClusterState {
             .collect(),
         membership: Answered::Known((0..3).map(listed).collect()),
         alarms: Answered::Known(Vec::new()),
+        has_new_pod: false,
     }
 }
 
@@ -424,6 +425,7 @@ fn quorum_loss_is_the_first_finding() {
         .into(),
         membership: Answered::Unknown("no response within 2s".to_owned()),
         alarms: Answered::Unknown("no response within 2s".to_owned()),
+        has_new_pod: false,
     });
     let nowhere = "the pod has no IP address, because it is pending or terminating".to_owned();
     seen.unasked = [(name(2), nowhere)].into();
@@ -539,6 +541,7 @@ fn unqueried_member_may_complete_the_quorum() {
         .into(),
         membership: Answered::Unknown("no answer".to_owned()),
         alarms: Answered::Unknown("no answer".to_owned()),
+        has_new_pod: false,
     });
     seen.unasked = [(name(2), "the sidecar is not druid's sidecar".to_owned())].into();
     let report = diagnose(&seen, now());
@@ -587,6 +590,7 @@ fn no_responses_do_not_imply_quorum_loss() {
         members: (0..3).map(silent).collect(),
         membership: Answered::Unknown("no answer".to_owned()),
         alarms: Answered::Unknown("no answer".to_owned()),
+        has_new_pod: false,
     });
     let report = diagnose(&seen, now());
     assert_eq!(

@@ -81,6 +81,7 @@ fn live(revision: i64) -> ClusterState {
         members: [("main-0".into(), Answer::Status(status))].into(),
         membership: Answered::Unknown(String::new()),
         alarms: Answered::Unknown(String::new()),
+        has_new_pod: false,
     }
 }
 

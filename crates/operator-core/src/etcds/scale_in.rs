@@ -235,9 +235,13 @@ fn require_connected_remaining_members(
         return None;
     }
 
-    let mut links = inputs.observed.etcd.broken_links().into_iter();
+    let mut links = inputs.observed.etcd.blocking_links().into_iter();
     let link = links.find(|link| link.ends.iter().all(|end| inputs.stay.contains(end)))?;
-    Some(ScaleInStep::Wait(ScaleInBlocker::LinkDown(link)))
+    Some(ScaleInStep::Wait(if link.is_down() {
+        ScaleInBlocker::LinkDown(link)
+    } else {
+        ScaleInBlocker::LinkSettling(link)
+    }))
 }
 
 /// Takes a full snapshot before redundancy is reduced. Unlike an upgrade, a scale-in does not wait for verification.
@@ -403,6 +407,7 @@ impl ScaleInBlocker {
             | Self::Alarm(_)
             | Self::Unhealthy { .. }
             | Self::LinkDown(_)
+            | Self::LinkSettling(_)
             | Self::Eviction(_)
             | Self::SnapshotTaking(_)
             | Self::SnapshotFailed { .. }

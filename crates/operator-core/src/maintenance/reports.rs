@@ -14,7 +14,7 @@ use druid_util::lines::excerpt;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 
-use crate::leases::renew_time;
+use crate::leases::{holder, renew_time};
 use crate::render::Spec;
 
 #[derive(Clone, Debug, Default)]
@@ -147,14 +147,4 @@ impl Reports {
                 .collect(),
         )
     }
-}
-
-fn holder(lease: &Lease) -> Option<MemberId> {
-    let (id, _) = lease
-        .spec
-        .as_ref()?
-        .holder_identity
-        .as_ref()?
-        .split_once(':')?;
-    u64::from_str_radix(id, 16).ok().map(MemberId)
 }

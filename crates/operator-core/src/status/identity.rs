@@ -76,7 +76,6 @@ mod tests {
             loss: None,
             corruption: None,
             auth: None,
-            inactive_peers: [].into(),
             holder: Some(text.to_owned()),
             renewed: None,
         }

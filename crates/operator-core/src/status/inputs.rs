@@ -12,7 +12,7 @@ use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::corruption::CorruptionReport;
 use druid_sidecar_core::data_loss::LossReport;
 use druid_upgrade::etcd::cluster::ClusterState;
-use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::problem::Diagnostic as _;
 use druid_util::duration::later;
 use jiff::{SignedDuration, Timestamp};
@@ -137,8 +137,6 @@ pub struct MemberLease {
     /// The last corrupt data that the member has replaced.
     pub corruption: Option<CorruptionReport>,
     pub auth: Option<AuthReport>,
-    /// The voters to which the member has no link, according to its sidecar.
-    pub inactive_peers: BTreeSet<MemberId>,
 }
 
 /// The Lease that records the latest full snapshot or delta snapshot.

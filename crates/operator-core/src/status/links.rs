@@ -5,6 +5,7 @@
 
 use druid_api::EtcdStatus;
 use druid_api::conditions::{Finding, Kind, Truth, find, merge};
+use druid_upgrade::etcd::cluster::ClusterState;
 use druid_upgrade::etcd::links::LINK_REMEDY;
 use jiff::Timestamp;
 
@@ -13,20 +14,15 @@ use super::inputs::StatusInputs;
 const KIND: Kind = Kind::MembersConnected;
 
 pub(super) fn note(inputs: &StatusInputs, status: &mut EtcdStatus, now: Timestamp) {
-    let finding = describe_broken_links(inputs).map(|links| {
-        let message = format!("{links}; {LINK_REMEDY}");
-        Finding::new(KIND, Truth::False, "LinkDown", message)
-    });
+    let live = inputs.live.as_ref();
+    let finding = live
+        .and_then(ClusterState::describe_broken_links)
+        .map(|links| {
+            let message = format!("{links}; {LINK_REMEDY}");
+            Finding::new(KIND, Truth::False, "LinkDown", message)
+        });
 
     merge(status, &[KIND], finding.into_iter().collect(), now);
-}
-
-fn describe_broken_links(inputs: &StatusInputs) -> Option<String> {
-    let mut cluster = inputs.live.clone()?;
-    for (member, lease) in &inputs.leases {
-        cluster.mark_inactive(member, &lease.inactive_peers);
-    }
-    cluster.describe_broken_links()
 }
 
 /// Returns whether the status reports a link that is down.

@@ -3,7 +3,7 @@
 use druid_api::names;
 use druid_upgrade::MemberProblem;
 use druid_upgrade::etcd::cluster::AlarmKind;
-use druid_upgrade::etcd::links::{LINK_REMEDY, Link};
+use druid_upgrade::etcd::links::{LINK_REMEDY, Link, SETTLE_TIME};
 use druid_upgrade::etcd::member::{MemberId, MemberName};
 use druid_upgrade::problem::Diagnostic;
 use thiserror::Error;
@@ -40,6 +40,9 @@ pub enum ScaleInBlocker {
     /// Two remaining members cannot reach each other.
     #[error("{0}")]
     LinkDown(Link),
+    /// A pod is new, and the link between two remaining members is not confirmed by both.
+    #[error("{0}")]
+    LinkSettling(Link),
     /// The pod of a member is being evicted or deleted.
     #[error("pod {0} is being evicted or deleted")]
     Eviction(String),
@@ -80,6 +83,7 @@ impl Diagnostic for ScaleInBlocker {
             Self::Alarm(_) => "AlarmActive",
             Self::Unhealthy { .. } => "MemberUnwell",
             Self::LinkDown(_) => "LinkDown",
+            Self::LinkSettling(_) => "LinkSettling",
             Self::Eviction(_) => "PodEvicted",
             Self::SnapshotTaking(_) => "SnapshotTaking",
             Self::SnapshotFailed { .. } => "SnapshotFailed",
@@ -109,6 +113,10 @@ impl Diagnostic for ScaleInBlocker {
                 "check that its pod is running, or restore the previous spec.replicas".to_owned()
             }
             Self::LinkDown(_) => LINK_REMEDY.to_owned(),
+            Self::LinkSettling(_) => format!(
+                "the scale-in continues once all pods have been ready for {} s",
+                SETTLE_TIME.as_secs()
+            ),
             Self::Eviction(_) => "wait for the pod to be recreated".to_owned(),
             Self::SnapshotTaking(_) => "wait for the snapshot to finish".to_owned(),
             Self::SnapshotFailed { name, .. } => format!(

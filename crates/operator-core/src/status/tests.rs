@@ -41,7 +41,6 @@ fn inputs() -> StatusInputs {
         loss: None,
         corruption: None,
         auth: None,
-        inactive_peers: [].into(),
         holder: Some(format!(
             "a{ordinal}:c1:{}",
             if ordinal == 0 { "Leader" } else { "Member" }
@@ -140,6 +139,7 @@ fn live(answers: [Answer; 3]) -> ClusterState {
             Answered::Unknown("nobody".to_owned())
         },
         alarms: Answered::Unknown("nobody".to_owned()),
+        has_new_pod: false,
     }
 }
 

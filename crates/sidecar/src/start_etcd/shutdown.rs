@@ -7,6 +7,8 @@ use std::time::Duration;
 use druid_etcd::Member;
 use druid_etcd::shutdown::IdleConnection;
 use druid_sidecar_core::shutdown::{Candidate, SERVICE_REMOVAL_TIME, TRANSFER_TIMEOUT, successor};
+use druid_upgrade::etcd::links::LinkProbes;
+use futures_util::future::join_all;
 use nix::sys::signal::Signal;
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
@@ -14,9 +16,9 @@ use tokio::time::{sleep, timeout};
 use super::child::Child;
 use super::ready::Probe;
 use super::settings::Settings;
-use crate::api_server::runs_in_pod;
+use crate::api_server::{ApiServer, runs_in_pod};
 use crate::clients::{Clients, ClientsError};
-use crate::links::link_end;
+use crate::links::{link_end, read_probes};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -93,12 +95,9 @@ impl Etcd<'_> {
             return Ok(());
         }
 
-        let mut candidates = Vec::new();
-        for member in local.member_list(REQUEST_TIMEOUT).await? {
-            if member.id != own.id {
-                candidates.extend(query_candidate(&clients, &member).await);
-            }
-        }
+        let mut others = local.member_list(REQUEST_TIMEOUT).await?;
+        others.retain(|member| member.id != own.id);
+        let candidates = query_candidates(&clients, &others).await;
 
         let to = successor(own.id, &candidates).ok_or(TransferError::NoSuccessor)?;
         local.move_leader(to, TRANSFER_TIMEOUT).await?;
@@ -115,6 +114,23 @@ impl Etcd<'_> {
             .inspect_err(|error| tracing::warn!(%error, "cannot connect to etcd; requests in flight may fail"))
             .ok()
     }
+}
+
+async fn query_candidates(clients: &Clients, members: &[Member]) -> Vec<Candidate> {
+    let probes = async {
+        match ApiServer::from_service_account() {
+            Some(api) => read_probes(&api, members).await,
+            None => LinkProbes::default(),
+        }
+    };
+    let queries = members.iter().map(|it| query_candidate(clients, it));
+    let (responses, probes) = tokio::join!(join_all(queries), probes);
+
+    let mut candidates: Vec<_> = responses.into_iter().flatten().collect();
+    for Candidate { links, .. } in &mut candidates {
+        probes.correct(links.id, &mut links.active_peers);
+    }
+    candidates
 }
 
 /// Returns `None` if the member does not respond.

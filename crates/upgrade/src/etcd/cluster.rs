@@ -85,6 +85,9 @@ pub struct ClusterState {
     /// #11198).
     pub membership: Answered<Vec<Listed>>,
     pub alarms: Answered<Vec<Alarm>>,
+    /// Whether a DNS cache can still have the previous address of a member's pod; see [`crate::etcd::links`].
+    #[serde(skip)]
+    pub has_new_pod: bool,
 }
 
 /// The result of a query.

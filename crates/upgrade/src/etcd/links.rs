@@ -14,11 +14,10 @@
 //! - Raft works if only one end can connect, and the other end then reports the peer as inactive.
 //! - A connection attempt that times out after a later one has succeeded leaves a working peer inactive, until the next
 //!   reconnect (etcd #14523). A decision that waited for both ends without a limit could therefore wait forever.
-//! - Since 3.5, a peer stays active for minutes if the packets of an open connection are dropped (etcd #18052). A restart
-//!   ends that, and a rolling update restarts the followers before it transfers leadership. Reports about an idle cluster add
-//!   what the sidecars have found, with [`ClusterState::mark_inactive`].
+//! - Since 3.5, a peer stays active for minutes if the packets of an open connection are dropped (etcd #18052). The sidecars
+//!   therefore probe the links too, and an observer corrects the metric with their [`LinkProbes`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use jiff::SignedDuration;
@@ -51,7 +50,11 @@ pub struct LinkEnd {
 
 impl LinkEnd {
     pub fn link_to(&self, other: &Self) -> LinkState {
-        LinkState::from_reports(self.reports_active(other.id), other.reports_active(self.id))
+        match (self.reports_active(other.id), other.reports_active(self.id)) {
+            (Some(true), Some(true)) => LinkState::Up,
+            (Some(false), Some(false)) => LinkState::Down,
+            _ => LinkState::Unconfirmed,
+        }
     }
 
     /// Returns `None` if the metrics are unreadable.
@@ -60,18 +63,36 @@ impl LinkEnd {
     }
 }
 
-impl LinkState {
-    fn from_reports(one: Option<bool>, other: Option<bool>) -> Self {
-        match (one, other) {
-            (Some(true), Some(true)) => Self::Up,
-            (Some(false), Some(false)) => Self::Down,
-            _ => Self::Unconfirmed,
+impl From<&Status> for LinkEnd {
+    fn from(status: &Status) -> Self {
+        Self {
+            id: status.id,
+            active_peers: status.active_peers.clone(),
+        }
+    }
+}
+
+/// The peers that each member's sidecar has failed to reach at its last heartbeat.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LinkProbes(BTreeMap<MemberId, BTreeSet<MemberId>>);
+
+impl FromIterator<(MemberId, BTreeSet<MemberId>)> for LinkProbes {
+    fn from_iter<I: IntoIterator<Item = (MemberId, BTreeSet<MemberId>)>>(reports: I) -> Self {
+        Self(reports.into_iter().collect())
+    }
+}
+
+impl LinkProbes {
+    /// Removes the links of `member` that the sidecars of both ends have found broken. One report alone does not count,
+    /// because it names every peer that was restarting at the time of the heartbeat.
+    pub fn correct(&self, member: MemberId, active_peers: &mut Option<BTreeSet<MemberId>>) {
+        if let Some(active) = active_peers {
+            active.retain(|peer| !(self.failed(member, *peer) && self.failed(*peer, member)));
         }
     }
 
-    fn between(one: &Status, other: &Status) -> Self {
-        let reports = |status: &Status, peer| Some(status.active_peers.as_ref()?.contains(&peer));
-        Self::from_reports(reports(one, other.id), reports(other, one.id))
+    fn failed(&self, from: MemberId, to: MemberId) -> bool {
+        self.0.get(&from).is_some_and(|peers| peers.contains(&to))
     }
 }
 
@@ -107,6 +128,12 @@ impl fmt::Display for Link {
     }
 }
 
+/// Describes these links, if there are any.
+pub fn describe(links: &[Link]) -> Option<String> {
+    let descriptions: Vec<_> = links.iter().map(Link::to_string).collect();
+    (!descriptions.is_empty()).then(|| descriptions.join("; "))
+}
+
 /// What to do about a link that is down.
 pub const LINK_REMEDY: &str = "check DNS, NetworkPolicies and the peer port between their pods; after a pod is replaced, a \
     DNS cache can cause this for 30 s";
@@ -116,7 +143,7 @@ impl ClusterState {
     ///
     /// Only listed voters that respond are considered. The state of any other member is a matter of its health, and etcd
     /// keeps the metric of a removed member.
-    pub fn doubtful_links(&self) -> Vec<Link> {
+    pub fn links_not_up(&self) -> Vec<Link> {
         let voters: Vec<_> = self
             .answers()
             .filter(|(_, status)| self.is_listed_voter(status.id))
@@ -125,7 +152,7 @@ impl ClusterState {
         let mut links = Vec::new();
         for (index, (name, status)) in voters.iter().enumerate() {
             for (peer_name, peer) in &voters[index + 1..] {
-                let state = LinkState::between(status, peer);
+                let state = LinkEnd::from(*status).link_to(&LinkEnd::from(*peer));
                 if state != LinkState::Up {
                     let ends = [(*name).clone(), (*peer_name).clone()];
                     links.push(Link { state, ends });
@@ -139,23 +166,32 @@ impl ClusterState {
 
     /// Returns the links that are known to be down.
     pub fn broken_links(&self) -> Vec<Link> {
-        let mut links = self.doubtful_links();
+        let mut links = self.links_not_up();
         links.retain(Link::is_down);
         links
     }
 
-    /// Describes the broken links, if there are any.
-    pub fn describe_broken_links(&self) -> Option<String> {
-        let links: Vec<_> = self.broken_links().iter().map(Link::to_string).collect();
-        (!links.is_empty()).then(|| links.join("; "))
+    /// Returns the links that delay an operation which does not record how long it has waited. A new pod limits the wait for
+    /// an unconfirmed link instead.
+    pub fn blocking_links(&self) -> Vec<Link> {
+        if self.has_new_pod {
+            self.links_not_up()
+        } else {
+            self.broken_links()
+        }
     }
 
-    /// Corrects the active peers of a member with other evidence.
-    pub fn mark_inactive(&mut self, member: &MemberName, inactive: &BTreeSet<MemberId>) {
-        if let Some(Answer::Status(status)) = self.members.get_mut(member)
-            && let Some(active) = &mut status.active_peers
-        {
-            active.retain(|peer| !inactive.contains(peer));
+    /// Describes the broken links, if there are any.
+    pub fn describe_broken_links(&self) -> Option<String> {
+        describe(&self.broken_links())
+    }
+
+    /// Adds what the sidecars have found to the members' own reports.
+    pub fn correct_links(&mut self, probes: &LinkProbes) {
+        for answer in self.members.values_mut() {
+            if let Answer::Status(status) = answer {
+                probes.correct(status.id, &mut status.active_peers);
+            }
         }
     }
 
@@ -180,11 +216,11 @@ mod tests {
     #[test]
     fn link_is_up_if_both_ends_report_it_and_down_if_neither_does() {
         let mut cluster = seen(NEW);
-        assert_eq!(cluster.etcd.doubtful_links(), []);
+        assert_eq!(cluster.etcd.links_not_up(), []);
 
         cluster.deactivate(2, 3);
         assert_eq!(
-            cluster.etcd.doubtful_links(),
+            cluster.etcd.links_not_up(),
             [link(LinkState::Unconfirmed, 2, 3)]
         );
         assert_eq!(cluster.etcd.describe_broken_links(), None);
@@ -207,7 +243,30 @@ mod tests {
             link(LinkState::Unconfirmed, 1, 2),
             link(LinkState::Unconfirmed, 1, 3),
         ];
-        assert_eq!(cluster.etcd.doubtful_links(), expected);
+        assert_eq!(cluster.etcd.links_not_up(), expected);
+    }
+
+    #[test]
+    fn probes_break_a_link_only_if_both_sidecars_agree() {
+        let report = |from, to| (MemberId(from), BTreeSet::from([MemberId(to)]));
+        let mut cluster = seen(NEW).etcd;
+
+        cluster.correct_links(&[report(1, 3), report(2, 3)].into_iter().collect());
+        assert_eq!(cluster.links_not_up(), []);
+
+        cluster.correct_links(&[report(3, 2), report(2, 3)].into_iter().collect());
+        assert_eq!(cluster.links_not_up(), [link(LinkState::Down, 2, 3)]);
+    }
+
+    #[test]
+    fn unconfirmed_link_blocks_only_while_a_pod_is_new() {
+        let mut cluster = seen(NEW);
+        cluster.deactivate(2, 3);
+        assert_eq!(cluster.etcd.blocking_links(), []);
+
+        cluster.etcd.has_new_pod = true;
+        let expected = [link(LinkState::Unconfirmed, 2, 3)];
+        assert_eq!(cluster.etcd.blocking_links(), expected);
     }
 
     #[test]
@@ -217,15 +276,15 @@ mod tests {
 
         let mut silent = cut.clone();
         silent.silent(3);
-        assert_eq!(silent.etcd.doubtful_links(), []);
+        assert_eq!(silent.etcd.links_not_up(), []);
 
         let mut removed = cut.clone();
         removed.status(3).id = MemberId(9);
-        assert_eq!(removed.etcd.doubtful_links(), []);
+        assert_eq!(removed.etcd.links_not_up(), []);
 
         if let Answered::Known(list) = &mut cut.etcd.membership {
             list[2].learner = true;
         }
-        assert_eq!(cut.etcd.doubtful_links(), []);
+        assert_eq!(cut.etcd.links_not_up(), []);
     }
 }

@@ -29,6 +29,11 @@ pub struct MemberId(pub u64);
 impl MemberId {
     /// The ID that stands for no member, for example as the leader during an election.
     pub const NONE: Self = Self(0);
+
+    /// Parses an ID as etcd prints it.
+    pub fn from_hex(digits: &str) -> Option<Self> {
+        u64::from_str_radix(digits, 16).ok().map(Self)
+    }
 }
 
 impl fmt::Display for MemberId {

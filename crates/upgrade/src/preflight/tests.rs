@@ -63,6 +63,7 @@ fn sized(members: u64, from: Version, to: Version) -> Scenario {
             members: asked.collect(),
             membership: Answered::Known((1..=members).map(|id| listed(id, &name(id).0)).collect()),
             alarms: Answered::Known(Vec::new()),
+            has_new_pod: false,
         },
         deep: PreflightReads {
             hashes: Hashes::Equal { revision: 900 },

@@ -2,11 +2,9 @@
 
 use druid_api::EtcdStatus;
 use druid_api::conditions::{self, Kind};
+use druid_operator_core::leases::link_probes;
 use druid_operator_core::status::Lookup;
-use druid_sidecar_core::links::inactive_peers;
 use druid_upgrade::etcd::cluster::ClusterState;
-use druid_upgrade::etcd::member::MemberName;
-use kube_core::ResourceExt as _;
 
 use super::DoctorInputs;
 use super::finding::{EvidenceSource, Finding};
@@ -34,10 +32,7 @@ pub(super) fn broken_link(
 fn with_sidecar_reports(live: &ClusterState, observed: &DoctorInputs) -> ClusterState {
     let mut cluster = live.clone();
     if let Lookup::Found(leases) = &observed.leases {
-        for lease in leases {
-            let member = MemberName(lease.name_any());
-            cluster.mark_inactive(&member, &inactive_peers(lease.annotations()));
-        }
+        cluster.correct_links(&link_probes(leases));
     }
     cluster
 }

@@ -34,6 +34,9 @@ fn broken_link_is_named_although_all_members_serve() {
 #[test]
 fn sidecars_reveal_a_broken_link_that_etcd_has_not_noticed() {
     let mut leases = leases([3, 5, 8], 41);
+    for (lease, id) in leases.as_array_mut().unwrap().iter_mut().zip(1..=3) {
+        lease["spec"]["holderIdentity"] = json!(format!("{id}:1:Member"));
+    }
     annotate(&mut leases[1], &heartbeat_patch(&[MemberId(3)].into()));
     let seen = |leases: &Value| DoctorInputs {
         live: Some(responses(true)),

@@ -222,6 +222,7 @@ fn no_member_gets_a_new_spec_during_a_corrupt_alarm() {
                 member: MemberId::NONE,
                 kind,
             }]),
+            has_new_pod: false,
         };
         assert_eq!(
             needs_spec_now(&process, &template(BASE, "new"), &spec(), &cluster),

@@ -197,6 +197,7 @@ impl<const N: usize> ModelState<N> {
                     Answered::Unknown(String::new())
                 },
                 alarms: Answered::Known(Vec::new()),
+                has_new_pod: false,
             },
             snapshot_name: String::new(),
             snapshot: SnapshotWork::Absent,

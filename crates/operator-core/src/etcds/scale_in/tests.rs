@@ -66,6 +66,16 @@ fn broken_link_blocks_a_scale_in_only_if_both_members_remain() {
 }
 
 #[test]
+fn unreadable_metrics_delay_a_scale_in_only_while_a_pod_is_new() {
+    let mut seen = seen();
+    seen.status(2).active_peers = None;
+    assert_eq!(removed_member(next(&seen, &[1, 2])), Some(name(3)));
+
+    seen.etcd.has_new_pod = true;
+    assert_eq!(blocker_code(next(&seen, &[1, 2])), "LinkSettling");
+}
+
+#[test]
 fn followers_are_removed_first_and_the_leader_after_a_leadership_transfer() {
     let mut seen = seen();
     assert_eq!(removed_member(next(&seen, &[1])), Some(name(3)));

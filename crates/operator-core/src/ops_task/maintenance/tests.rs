@@ -48,6 +48,7 @@ fn seen(change: impl FnOnce(&mut [Status; 3])) -> ClusterState {
         members: all.into_iter().enumerate().map(named).collect(),
         membership: Answered::Known(listed.into()),
         alarms: Answered::Known(Vec::new()),
+        has_new_pod: false,
     }
 }
 

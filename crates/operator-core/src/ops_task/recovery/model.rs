@@ -163,6 +163,7 @@ impl ModelState {
                 Answered::Known(self.cluster.iter().map(listed).collect())
             },
             alarms: Answered::Known(Vec::new()),
+            has_new_pod: false,
         }
     }
 

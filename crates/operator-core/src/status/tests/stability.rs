@@ -38,7 +38,6 @@ fn a_lease() -> impl Strategy<Value = Option<MemberLease>> {
         loss: None,
         corruption: None,
         auth: None,
-        inactive_peers: [].into(),
         holder,
         renewed: renewed.map(at),
     }))

@@ -1,16 +1,19 @@
-//! Reads an Etcd's StatefulSet, pods and Service endpoints, and queries its members.
+//! Reads an Etcd's StatefulSet, pods, Service endpoints and link probes, and queries its members.
 
 use std::collections::BTreeMap;
 
 use druid_api::names;
+use druid_common::clock::now;
 use druid_etcd::observe::Survey;
 use druid_operator_core::etcds::{
     self, MemberEvidence, RevisionHistory, manually_changed_template, process, protect_voters,
 };
+use druid_operator_core::leases::link_probes;
 use druid_operator_core::render::{Spec, check_ownership};
 use druid_operator_core::tls::peer_stage::PeerStage;
 use druid_sidecar_core::lease::Membership;
 use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState, Process};
+use druid_upgrade::etcd::links::LinkProbes;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_upgrade::etcd::version::Version;
@@ -37,6 +40,7 @@ pub(crate) struct ClusterObjects {
     pub(crate) has_orphans: bool,
     /// The ready addresses of the client Service. `None` if they are not available: pod readiness then decides alone.
     ready_addresses: Option<Vec<String>>,
+    link_probes: LinkProbes,
 }
 
 pub(crate) async fn cluster_objects(
@@ -45,10 +49,11 @@ pub(crate) async fn cluster_objects(
     spec: &Spec,
 ) -> Result<ClusterObjects, ApiError> {
     let service = spec.identity.client_service();
-    let (set, pods, ready_addresses) = tokio::try_join!(
+    let (set, pods, ready_addresses, link_probes) = tokio::try_join!(
         apis.stateful_set(key),
         apis.pods(key),
         apis.ready_addresses(&key.namespace, &service),
+        read_link_probes(apis, key, spec),
     )?;
     let set = set.filter(|it| check_ownership(&it.metadata, &spec.identity).is_ok());
     let uid = set
@@ -64,7 +69,19 @@ pub(crate) async fn cluster_objects(
         pods: pods.into_iter().map(|it| (it.name_any(), it)).collect(),
         has_orphans: others.iter().any(is_orphan),
         ready_addresses,
+        link_probes,
     })
+}
+
+async fn read_link_probes(
+    apis: &Apis,
+    key: &ObjectKey,
+    spec: &Spec,
+) -> Result<LinkProbes, ApiError> {
+    if spec.replicas < 2 {
+        return Ok(LinkProbes::default());
+    }
+    Ok(link_probes(&apis.leases(key).await?))
 }
 
 /// Returns the StatefulSet revision of a pod.
@@ -201,7 +218,14 @@ impl ClusterObjects {
         let others = reached.others.iter();
         let silent = others.map(|(name, why)| (name.clone(), Answer::Silent(why.to_string())));
         survey.etcd.members.extend(silent);
+        self.add_link_evidence(&mut survey.etcd);
         survey
+    }
+
+    /// Adds what the Leases and the pods show about the links between the members.
+    pub(super) fn add_link_evidence(&self, cluster: &mut ClusterState) {
+        cluster.correct_links(&self.link_probes);
+        cluster.has_new_pod = self.pods.values().any(|pod| etcds::is_new(pod, now()));
     }
 
     /// Queries the members through their Leases, and leaves `clients` on that route. If a call to a serving member

@@ -160,6 +160,7 @@ impl<'a> Observer<'a> {
 
         let survey = self.context.network.survey(&clients).await;
         seen.etcd = survey.etcd;
+        self.latest.objects.add_link_evidence(&mut seen.etcd);
         // Only the source's members know the member list if this Etcd's members are down.
         self.latest.survey.listed = survey.listed;
         (seen, clients)

@@ -19,7 +19,6 @@ use druid_sidecar_core::backup_report::{FAILURE, RestoreReport, standing};
 use druid_sidecar_core::corruption::CorruptionReport;
 use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::lease::START;
-use druid_sidecar_core::links::inactive_peers;
 use druid_upgrade::etcd::cluster::Answered;
 use druid_upgrade::etcd::member::MemberName;
 use jiff::SignedDuration;
@@ -192,7 +191,6 @@ fn member_lease(lease: &Lease) -> MemberLease {
         loss: LossReport::from_annotations(annotations),
         corruption: CorruptionReport::from_annotations(annotations),
         auth: AuthReport::from_annotations(annotations),
-        inactive_peers: inactive_peers(annotations),
         holder: spec.holder_identity,
         renewed: renew_time(lease),
     }

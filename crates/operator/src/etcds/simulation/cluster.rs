@@ -397,7 +397,8 @@ impl FakeCluster {
             .chain(pods)
             .chain(reading)
             .chain(tasks)
-            .chain(evictions);
+            .chain(evictions)
+            .chain(self.link_reports());
         all.filter(|it| *it > self.now).min()
     }
 
@@ -698,6 +699,7 @@ impl FakeCluster {
                         });
                     }
                 }
+                self.report_link_probe(&pod);
             }
         }
     }
@@ -847,6 +849,7 @@ impl Members {
                 } else {
                     Answered::Unknown(unknown)
                 },
+                has_new_pod: false,
             },
             listed: Vec::new(),
         }

@@ -167,6 +167,7 @@ impl Scope {
             members: BTreeMap::new(),
             membership: Answered::Unknown(String::new()),
             alarms: Answered::Unknown(String::new()),
+            has_new_pod: false,
         };
         for found in self.last_reads() {
             merged.members.extend(found.etcd.members.clone());

@@ -348,6 +348,7 @@ impl Cluster {
                     Answered::Unknown("no leader".to_owned())
                 },
                 alarms: Answered::Known(self.alarms()),
+                has_new_pod: false,
             },
             snapshot_name,
             snapshot,

@@ -145,6 +145,7 @@ impl ModelState {
                 None => Answered::Unknown("nobody answers".to_owned()),
             },
             alarms: Answered::Known(Vec::new()),
+            has_new_pod: false,
         }
     }
 

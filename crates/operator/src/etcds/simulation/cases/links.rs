@@ -53,3 +53,18 @@ fn broken_link_does_not_block_a_rollback() {
         assert_eq!(it.versions("a"), [BASE; 3]);
     });
 }
+
+#[test]
+fn observation_has_the_broken_link_that_only_the_sidecars_notice() {
+    case(true, async |it| {
+        it.perform(Action::Upgrade(0, true));
+        it.wait(100).await;
+
+        it.perform(Action::BreakLink(100));
+        it.wait(20).await;
+        assert!(it.find_condition("MembersConnected").is_some());
+
+        it.wait(120).await;
+        assert_eq!(it.find_condition("MembersConnected"), None);
+    });
+}
