@@ -28,6 +28,26 @@ pub const MAX_UPLOAD_DURATION: SignedDuration = SignedDuration::from_hours(24);
 /// Swift can list a snapshot before its parts.
 const MAX_LISTING_LAG: SignedDuration = SignedDuration::from_mins(10);
 
+/// Returns some deltas of the newest chain that have no parts in the listing. Each is an ordinary object or has lost all its
+/// parts, and only a read shows which. The selection changes over time, so that repeated calls cover the chain.
+pub fn sample_without_parts(listing: &Listing, parts: Parts, now: Timestamp) -> Vec<&Object> {
+    const SAMPLE_SIZE: usize = 8;
+
+    if parts == Parts::Copied {
+        return Vec::new();
+    }
+    let with_parts: BTreeSet<&Name> = listing.parts().iter().map(|part| &part.key.name).collect();
+    let mut deltas: Vec<&Object> = listing.tail().1.iter().collect();
+    deltas.retain(|delta| !with_parts.contains(&delta.key.name));
+
+    // Audits have a fixed period, so whole seconds could select the same deltas every time.
+    let offset = usize::try_from(now.subsec_microsecond()).unwrap_or_default();
+    let first = offset.checked_rem(deltas.len()).unwrap_or_default();
+    deltas.rotate_left(first);
+    deltas.truncate(SAMPLE_SIZE);
+    deltas
+}
+
 /// Returns a snapshot of the newest chain that has lost some, but not all, of the parts that it references.
 pub fn missing_parts(listing: &Listing, parts: Parts, now: Timestamp) -> Option<&Key> {
     if parts == Parts::Copied {

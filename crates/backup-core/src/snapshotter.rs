@@ -109,6 +109,8 @@ pub enum Event {
         /// Why the newest chain cannot be restored.
         unrestorable: Option<String>,
     },
+    /// An audit could not list the store. An idle cluster sends the store no other request.
+    AuditFailed(String),
     /// An audit has found that the cluster must not continue its timeline.
     TimelineLost,
     /// A full snapshot is required. The event is ignored while one is in progress.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use druid_api::Time;
 use druid_backup_core::point::Point;
@@ -19,6 +20,22 @@ pub const RESTORE: &str = "druid.gardener.cloud/restored";
 
 /// The annotation that contains the error while the leader's snapshots fail.
 pub const FAILURE: &str = "druid.gardener.cloud/backup-error";
+/// The annotation that is present once that failure has lasted for [`LASTING_FAILURE_TIME`].
+pub const LASTING_FAILURE: &str = "druid.gardener.cloud/backup-error-lasts";
+
+/// A shorter failure changes the condition `BackupReady` only if a snapshot is missing.
+pub const LASTING_FAILURE_TIME: Duration = Duration::from_secs(20);
+
+/// Returns the patch that publishes why snapshots fail, and for how long they have.
+pub fn failure_patch(failure: Option<(&str, Duration)>) -> Value {
+    let message = failure.map(|(message, _)| message);
+    let is_lasting = failure.is_some_and(|(_, duration)| duration >= LASTING_FAILURE_TIME);
+
+    json!({"metadata": {"annotations": {
+        FAILURE: message,
+        LASTING_FAILURE: is_lasting.then_some("true"),
+    }}})
+}
 
 /// A completed restore. The JSON field names are a stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,18 +1,19 @@
 //! Renews the member Lease, together with the backup reports.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use druid_common::clock;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_sidecar_core::auth::service_gate;
-use druid_sidecar_core::backup_report::{FAILURE, standing_patch};
+use druid_sidecar_core::backup_report::{failure_patch, standing_patch};
 use druid_sidecar_core::initialize::LeaseInstruction;
 use druid_sidecar_core::lease::{self, Heartbeat};
 use druid_sidecar_core::links;
 use druid_sidecar_core::replaced_objects::lease_uid;
 use druid_sidecar_core::shared::{Mark, Shared, VolumeRecord};
 use druid_upgrade::etcd::member::MemberId;
+use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -50,6 +51,22 @@ pub(crate) struct Reports {
     pub(crate) instruction: watch::Sender<LeaseInstruction>,
 }
 
+/// The latest error of the snapshots, and since when they have failed at every heartbeat.
+#[derive(Debug, Default)]
+struct BackupFailure(Option<(String, Instant)>);
+
+impl BackupFailure {
+    fn update(&mut self, error: Option<String>) {
+        let since = self.0.take().map_or_else(Instant::now, |(_, since)| since);
+        self.0 = error.map(|error| (error, since));
+    }
+
+    fn patch(&self) -> Value {
+        let failure = self.0.as_ref();
+        failure_patch(failure.map(|(error, since)| (error.as_str(), since.elapsed())))
+    }
+}
+
 /// Renews the member Lease once per period.
 pub(crate) async fn run(
     leases: Arc<Leases>,
@@ -61,6 +78,7 @@ pub(crate) async fn run(
 ) {
     let Some(api) = leases.api() else { return };
     let mut logged_failure = None;
+    let mut backup_failure = BackupFailure::default();
     loop {
         // As in etcd-backup-restore, the Lease is not renewed while the member's role is unknown.
         let has_role = async {
@@ -82,7 +100,8 @@ pub(crate) async fn run(
             }
         }
 
-        let renewed = renew_member_lease(api, &clients, &source, &reports).await;
+        backup_failure.update(reports.snapshots.as_ref().and_then(|it| it.failure()));
+        let renewed = renew_member_lease(api, &clients, &source, &reports, &backup_failure).await;
         let failure = renewed.err().map(|error| error.to_string());
         if failure != logged_failure {
             if let Some(why) = &failure {
@@ -102,6 +121,7 @@ async fn renew_member_lease(
     clients: &Clients,
     source: &Source,
     reports: &Reports,
+    backup_failure: &BackupFailure,
 ) -> Result<(), HeartbeatError> {
     let config = source.member_config()?;
     let local = clients.local();
@@ -140,11 +160,7 @@ async fn renew_member_lease(
     }
     let standing = reports.snapshots.as_ref().and_then(|it| it.standing());
     lease::annotate(&mut patch, &standing_patch(standing.as_ref()));
-    patch["metadata"]["annotations"][FAILURE] = reports
-        .snapshots
-        .as_ref()
-        .and_then(|it| it.failure())
-        .into();
+    lease::annotate(&mut patch, &backup_failure.patch());
     if let Some(corruption) = reports.data.corruption_report().await {
         lease::annotate(&mut patch, &corruption.patch());
     }

@@ -13,6 +13,7 @@ pub(super) enum Op {
     Watch,
     Full,
     Upload,
+    Audit,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -193,7 +193,12 @@ impl<S: Schedule> Snapshotter<S> {
             Event::Audited {
                 conflict,
                 unrestorable,
-            } => (self.conflict, self.unrestorable) = (conflict, unrestorable),
+            } => {
+                self.conflict = conflict;
+                self.unrestorable = unrestorable;
+                self.shared.failing.clear(Op::Audit);
+            }
+            Event::AuditFailed(why) => self.shared.record_failure(Op::Audit, why, moment),
             Event::TimelineLost => self.reset_to_idle(),
             Event::BecameLeader => self.set_role(Role::Leader),
             Event::BecameFollower => self.set_role(Role::Follower),

@@ -292,6 +292,7 @@ impl Running {
             | Event::Surveyed { .. }
             | Event::SurveyFailed(_)
             | Event::Audited { .. }
+            | Event::AuditFailed(_)
             | Event::TimelineLost
             | Event::Requested { .. }
             | Event::Stop { .. } => {}

@@ -131,6 +131,8 @@ enum Completion {
     Delta(u64, Result<Object, DeltaUploadError>, Duration),
     Revision(Result<Revision, RevisionError>),
     Collected(Result<CollectionSummary, StoreError>),
+    /// The audit before a garbage collection has failed.
+    CollectionSkipped(SurveyError),
 }
 
 /// Why etcd's revision is unknown.
@@ -392,9 +394,10 @@ impl Driver {
                 return None;
             }
             Completion::Audited(Err(error)) => {
-                tracing::warn!(%error, "checking the backup store for a second writer failed");
-                return None;
+                tracing::warn!(%error, "checking the backup store failed; will retry");
+                return self.on_audit_failed(&error);
             }
+            Completion::CollectionSkipped(error) => self.on_collection_skipped(error),
             Completion::Full(outcome, auth, took) => self.on_full(outcome, auth, took),
             Completion::Delta(id, outcome, took) => self.on_delta(id, outcome, took),
             Completion::Collected(round) => {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use druid_backup_core::auth::AuthState;
 use druid_backup_core::history::{Fingerprint, History};
-use druid_backup_core::leftovers::{Parts, missing_parts};
+use druid_backup_core::leftovers::{Parts, missing_parts, sample_without_parts};
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::names::Key;
 use druid_backup_core::origin::Origin;
@@ -293,6 +293,19 @@ impl Surveyor {
         if let Some(key) = missing_parts(listing, self.parts, now) {
             return Some(format!("segments of {key} are missing"));
         }
+        for delta in sample_without_parts(listing, self.parts, now) {
+            let last = delta.bytes.unwrap_or_default().saturating_sub(1);
+            if let Err(error) = self
+                .location
+                .store
+                .get(&delta.key.to_string(), last..last + 1)
+                .await
+                && error.kind == ErrorKind::MissingSegment
+            {
+                return Some(error.to_string());
+            }
+        }
+
         // The base is the oldest snapshot of its chain, so a lifecycle rule reaches it first.
         let base = listing.tail().0?;
         if let Err(error) = self.location.store.get(&base.key.to_string(), 0..1).await

@@ -268,6 +268,25 @@ fn compacted_watch_triggers_a_full_snapshot_with_backoff_on_repeat() {
 }
 
 #[test]
+fn store_that_fails_two_audits_of_an_idle_cluster_is_failing_until_an_audit_succeeds() {
+    let mut it = watching();
+    let failed = || Event::AuditFailed("no bucket".to_owned());
+
+    it.on(failed(), at(1), 0);
+    assert!(it.state(at(1)).health.is_healthy());
+    it.on(failed(), at(2), 0);
+    let message = "no bucket".to_owned();
+    assert_eq!(it.state(at(2)).health, Health::Failing { message });
+
+    let audited = Event::Audited {
+        conflict: None,
+        unrestorable: None,
+    };
+    it.on(audited, at(3), 0);
+    assert!(it.state(at(3)).health.is_healthy());
+}
+
+#[test]
 fn conflict_is_reported_and_snapshots_continue() {
     let mut it = watching();
     let (own, others) = ("1".parse().unwrap(), vec!["2".parse().unwrap()]);

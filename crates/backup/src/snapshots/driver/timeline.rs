@@ -30,6 +30,8 @@ use super::{Completion, Driver, Task};
 /// A former leader may upload deltas until it notices the change, so the new leader audits again after this time.
 const HANDOVER_PERIOD: Duration = Duration::from_secs(10);
 const AUDIT_DELAY: Duration = Duration::from_secs(2);
+/// With this delay, even a store that always fails gets fewer than 5,000 listings a day.
+const AUDIT_RETRY_DELAY: Duration = Duration::from_secs(18);
 
 #[derive(Debug)]
 pub(super) struct Surveyed {
@@ -267,6 +269,17 @@ impl Driver {
         }
     }
 
+    /// Only a complete audit ends the failure. The other operations report an etcd that does not respond.
+    pub(super) fn on_audit_failed(&mut self, error: &SurveyError) -> Option<Event> {
+        let SurveyError::Store(error) = error else {
+            return None;
+        };
+
+        self.baseline = None;
+        self.next_audit = self.next_audit.min(Instant::now() + AUDIT_RETRY_DELAY);
+        Some(Event::AuditFailed(error.to_string()))
+    }
+
     fn require_full(&mut self, reason: FullSnapshotReason) {
         self.feed(Event::FullRequired(reason));
     }
@@ -333,7 +346,7 @@ impl Driver {
         self.spawn(Task::Collect, None, async move {
             let (report, audited) = match AuditReport::take(&surveyor, &own, false).await {
                 Ok(result) => result,
-                Err(error) => return skip_collection(error),
+                Err(error) => return Completion::CollectionSkipped(error),
             };
             if !report.permits_writes() {
                 return Completion::Audited(Ok(report));
@@ -349,13 +362,17 @@ impl Driver {
             Completion::Collected(round.await)
         });
     }
-}
 
-/// Nothing is deleted without an audit. Only an error of the store counts as a failed collection.
-fn skip_collection(error: SurveyError) -> Completion {
-    tracing::warn!(%error, "garbage collection skipped");
-    match error {
-        SurveyError::Store(error) => Completion::Collected(Err(error)),
-        SurveyError::Etcd(_) => Completion::Event(Event::Collected),
+    /// Nothing is deleted without an audit. Only an error of the store counts as a failed collection.
+    pub(super) fn on_collection_skipped(&mut self, error: SurveyError) -> Event {
+        tracing::warn!(%error, "garbage collection skipped");
+        if let Some(event) = self.on_audit_failed(&error) {
+            self.feed(event);
+        }
+
+        if let SurveyError::Store(error) = error {
+            self.notice(Notice::Collected(Err(error)));
+        }
+        Event::Collected
     }
 }
