@@ -24,7 +24,8 @@ impl UpgradeSummary {
         let message = before.and_then(|before| before.message.as_ref());
         let began = has_begun(&self.status) && !before.is_some_and(has_begun);
         let (happened, warning, what) = match self.phase {
-            StatusPhase::Succeeded => (entered, false, "Succeeded"),
+            // Withdrawing a refused change starts an attempt in the opposite direction, which has nothing to do.
+            StatusPhase::Succeeded => (entered && has_begun(&self.status), false, "Succeeded"),
             StatusPhase::PuttingBack => (entered, true, "MemberFailed"),
             StatusPhase::RolledBack => (entered, true, "RolledBack"),
             StatusPhase::Blocked => (entered, true, "Halted"),
@@ -48,12 +49,6 @@ impl UpgradeSummary {
     }
 
     fn event_message(&self) -> String {
-        // Withdrawing a refused change starts an attempt in the opposite direction, which has nothing to do.
-        let is_touched = self.status.record.as_ref().is_some_and(|it| it.touched);
-        if self.phase == StatusPhase::Succeeded && !is_touched {
-            return format!("{}; this attempt restarted no member", self.message);
-        }
-
         let from = self.status.from.as_deref().unwrap_or_default();
         let to = self.status.to.as_deref().unwrap_or_default();
         format!("from {from} to {to}: {}", self.message)

@@ -236,7 +236,7 @@ fn rollback_is_reported_like_an_upgrade() {
 }
 
 #[test]
-fn withdrawn_rollback_is_not_described_as_a_version_change() {
+fn withdrawn_rollback_emits_no_event() {
     let mut walk = up();
     walk.run();
     assert_eq!(
@@ -253,10 +253,7 @@ fn withdrawn_rollback_is_not_described_as_a_version_change() {
     walk.seen = healthy;
     walk.want = want(NEW);
     walk.run();
-    assert_eq!(
-        walk.last_event_message,
-        "all members run 3.5.27; this attempt restarted no member"
-    );
+    assert_eq!(walk.events.last().unwrap(), "RollbackRefused");
 }
 
 #[test]
