@@ -77,7 +77,8 @@ impl Task {
         let object = object.clone().restored();
         let status = object.status.clone().unwrap_or_default();
         let created = created(&object.metadata);
-        let etcd = object.spec.etcd_name.clone().filter(|it| !it.is_empty());
+        let named = object.spec.etcd_name.clone().filter(|it| !it.is_empty());
+        let etcd = named.clone().filter(|name| is_object_name(name));
         let stage = stage(&status, created);
         let parsed = match (&etcd, config) {
             (Some(etcd), Ok(config)) => {
@@ -87,7 +88,7 @@ impl Task {
                 parse_operation(config, &format!("{namespace}/{etcd}"), confirms)
             }
             (Some(_), Err(invalid)) => Err(invalid.into()),
-            (None, _) => Err(Unsupported::NoEtcd),
+            (None, _) => Err(named.map_or(Unsupported::NoEtcd, Unsupported::EtcdName)),
         };
         Self {
             etcd,
@@ -207,6 +208,15 @@ impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.word())
     }
+}
+
+/// The name becomes part of a request path, so it must be a DNS subdomain, as the name of every Etcd is.
+fn is_object_name(name: &str) -> bool {
+    let is_alphanumeric = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit();
+    name.starts_with(is_alphanumeric)
+        && name
+            .chars()
+            .all(|it| is_alphanumeric(it) || matches!(it, '-' | '.'))
 }
 
 fn created(metadata: &ObjectMeta) -> Timestamp {

@@ -77,4 +77,8 @@ pub enum Unsupported {
     FinalDelta,
     #[error("spec.etcdName is not set; create a task that names an Etcd in the same namespace")]
     NoEtcd,
+    #[error(
+        "spec.etcdName {0:?} is not a valid name; create a task that names an Etcd in the same namespace"
+    )]
+    EtcdName(String),
 }

@@ -53,6 +53,7 @@ fn before() -> Vec<TaskFailure> {
         TaskFailure::Unsupported(Unsupported::SnapshotType(text("half"))),
         TaskFailure::Unsupported(Unsupported::FinalDelta),
         TaskFailure::Unsupported(Unsupported::NoEtcd),
+        TaskFailure::Unsupported(Unsupported::EtcdName("other/main".to_owned())),
         TaskFailure::Port {
             name: text("main"),
             port: 70_000,
