@@ -7,6 +7,7 @@ use std::fmt;
 use druid_etcd_format::bolt::{ReadAt, Row};
 use druid_etcd_format::mvcc::wire::Fields;
 use druid_etcd_format::mvcc::{WireError, auth, bucket};
+use jiff::Timestamp;
 
 use super::database::{self, CopyError};
 
@@ -65,6 +66,22 @@ impl AuthLoss {
         };
         let is_loss = loss.disables_authentication || !loss.dropped_users.is_empty();
         is_loss.then_some(loss)
+    }
+}
+
+/// Returns what a restore changes about the users. `current` is unknown without a quorum, as in a recovery. `taken_at` is
+/// the time of the full snapshot.
+pub fn users_warning(
+    current: Option<&UserNames>,
+    restored: &UserNames,
+    taken_at: Timestamp,
+) -> Option<String> {
+    match current {
+        Some(current) => AuthLoss::between(current, restored).map(|loss| loss.to_string()),
+        None if restored.is_enabled || !restored.names.is_empty() => Some(format!(
+            "users and roles are those of the full snapshot of {taken_at}; repeat any later change afterwards"
+        )),
+        None => None,
     }
 }
 
@@ -195,5 +212,18 @@ mod tests {
             let message = AuthLoss::between(&current, &restored).unwrap().to_string();
             assert!(message.contains(expected), "{message}");
         }
+    }
+
+    #[test]
+    fn restore_names_the_date_of_its_users_if_the_current_ones_are_unknown() {
+        let warning = |is_enabled| {
+            let restored = UserNames {
+                is_enabled,
+                names: BTreeSet::new(),
+            };
+            users_warning(None, &restored, Timestamp::UNIX_EPOCH)
+        };
+        assert!(warning(true).unwrap().contains("1970-01-01T00:00:00Z"));
+        assert_eq!(warning(false), None);
     }
 }

@@ -12,7 +12,7 @@ use druid_backup::restore::progress::BesideEtcd;
 use druid_backup::restore::read::ReadError;
 use druid_backup::restore::source::RestoreSource;
 use druid_backup::restore::verification::{ComparedMember, RestoreTest};
-use druid_backup_core::auth::{AuthLoss, UserNames};
+use druid_backup_core::auth::{UserNames, users_warning};
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::names::Kind;
 use druid_backup_core::point::Target;
@@ -264,8 +264,9 @@ impl Verifier {
 /// Joins the warnings of a test restore into the one field that every operator copies to the task's status.
 fn warning(replayed: &Replayed, current_users: Option<&UserNames>) -> Option<String> {
     let mut warnings = Vec::from_iter(replayed.base_warning());
-    if let (Some(current), Some(restored)) = (current_users, &replayed.users) {
-        warnings.extend(AuthLoss::between(current, restored).map(|loss| loss.to_string()));
+    if let Some(restored) = &replayed.users {
+        let taken_at = replayed.chain.base.key.name.created().time();
+        warnings.extend(users_warning(current_users, restored, taken_at));
     }
     warnings.extend(replayed.time_warning.as_ref().map(ToString::to_string));
 
