@@ -12,6 +12,8 @@ use druid_upgrade::etcd::version::Minor;
 use druid_util::lines::{Line, Lines};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::storage::v1::StorageClass;
+use kube::Api;
 use kube::api::ListParams;
 
 use super::args::{CreateArgs, Format};
@@ -77,6 +79,7 @@ async fn create(
     cluster.require_storable(&etcd).await?;
     check_secrets(cluster, options).await?;
     check_store(cluster, &etcd).await?;
+    check_storage_class(cluster, options).await;
 
     cluster.create_etcd(&etcd).await?;
     Ok((etcd, options.summary(version)))
@@ -153,6 +156,25 @@ async fn operator_releases(cluster: &Cluster, namespace: &str) -> Result<Release
     let file = text::kubernetes_yaml(file)
         .map_err(|error| ImagesUnknown::InvalidYaml(error.to_string()))?;
     read_releases(Some(&file))
+}
+
+/// This is only a warning, because a PVC also binds to an existing volume of a class that has no object.
+async fn check_storage_class(cluster: &Cluster, options: &CreateOptions) {
+    let Some(name) = &options.storage_class else {
+        return;
+    };
+
+    let api = Api::<StorageClass>::all(cluster.client.clone());
+    // The role `edit` may not read a StorageClass.
+    if let Ok(None) = cluster
+        .request("get the StorageClass", api.get_opt(name))
+        .await
+    {
+        eprint_line(format_args!(
+            "warning: StorageClass {name} does not exist, so no volume is provisioned; list the classes with `kubectl get \
+             storageclasses`. To correct the name, delete the Etcd, delete the unbound PVCs, and create the Etcd again"
+        ));
+    }
 }
 
 async fn check_secrets(cluster: &Cluster, options: &CreateOptions) -> Result<(), Refusal> {

@@ -95,7 +95,8 @@ pub(super) enum KubectlError {
     },
     #[error(
         "Etcd {name} does not exist in namespace {namespace}; choose a namespace with -n, or see `kubectl druid \
-         list -A`"
+         list -A`. A deleted Etcd leaves its backups, and by default its PVCs; create it again with the same name and store \
+         to use them"
     )]
     NoEtcd { name: String, namespace: String },
     #[error("namespace {0} does not exist; choose another with -n")]

@@ -191,7 +191,7 @@ impl KeySelection {
             let ObjectSelection { prefixes, query } = &self.objects;
             let scope = query.scope();
             return Some(format!(
-                "warning: no object below {prefixes} matches ({scope}) {place}"
+                "warning: no object below {prefixes} matches ({scope}) {place}; -n and resource types select Kubernetes objects, so omit them to include all keys"
             ));
         }
         if self.prefix.is_empty() {

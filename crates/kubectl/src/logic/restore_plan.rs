@@ -149,6 +149,8 @@ pub struct Plan {
     pub estimate: Answered<Estimate>,
     pub present_revision: Answered<i64>,
     pub revisions_lost: Answered<i64>,
+    #[serde(skip)]
+    pub is_hibernated: bool,
     /// The timeline that the test restore read.
     pub timeline: Option<String>,
     /// The size of the database that the test restore wrote.
@@ -184,6 +186,7 @@ pub fn plan(observed: &RestorePlanInputs, now: Timestamp) -> Plan {
         StoreReport::Silent(why) => plan.by_leases(etcd, &observed.leases, why),
     }
     plan.by_check(&observed.check);
+    plan.is_hibernated = etcd.spec.replicas.0 == 0;
     plan.revisions_lost = lost(&plan.revision, &plan.present_revision);
     plan.commands = commands(etcd, plan.verdict);
     plan
@@ -208,6 +211,7 @@ fn empty_plan(found: &EtcdObject, now: Timestamp) -> Plan {
         estimate: unknown(),
         present_revision: unknown(),
         revisions_lost: unknown(),
+        is_hibernated: false,
         timeline: None,
         restored_size: None,
         blockers: Vec::new(),
@@ -372,6 +376,10 @@ fn commands(etcd: &Etcd, verdict: Restorability) -> Vec<Act> {
         acts.push(run(
             "after permanent quorum loss, recover from the most up-to-date member, or from this backup if it is newer",
             format!("kubectl druid recover {name} -n {namespace} --confirm --wait"),
+        ));
+    } else if etcd.spec.replicas.0 == 0 {
+        acts.push(only(
+            "no restore is needed to resume the Etcd, whose members start from their volumes",
         ));
     } else if verdict != Restorability::Action {
         acts.push(only(

@@ -114,6 +114,15 @@ fn add_snapshot(text: &mut Lines, report: &Report) {
         bytes(file.db_size_in_use)
     ));
 
+    // The database may have filled up since its last full snapshot.
+    let written = report.breakdown.total.period.written_bytes;
+    if written > 0 && report.period.start.revision >= snapshot.moment.revision {
+        text.add(format_args!(
+            "  Another {} were written after this snapshot; see \"Writes\" below",
+            bytes(written)
+        ));
+    }
+
     text.add("");
     for (size, part) in [
         (file.live_bytes, "live data"),

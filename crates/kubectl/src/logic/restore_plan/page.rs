@@ -121,6 +121,10 @@ impl Plan {
             (Answered::Known(0), _) => "nothing".to_owned(),
             (Answered::Known(1), _) => "1 revision".to_owned(),
             (Answered::Known(lost), _) => format!("{lost} revisions"),
+            // No write is accepted during hibernation, so the age of the backup says nothing.
+            (Answered::Unknown(_), _) if self.is_hibernated => {
+                "unknown: the Etcd is hibernated, so no member reports its revision".to_owned()
+            }
             (Answered::Unknown(why), Some(at)) => {
                 format!("{}; number of revisions unknown: {why}", ago(at))
             }
