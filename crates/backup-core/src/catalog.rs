@@ -1,9 +1,8 @@
 //! What a sidecar reports about its store for `kubectl druid status` and `backups`. The JSON field names are API.
 //!
-//! A catalog comes from the listing alone, so it has no keys or values, and cannot show corruption inside a snapshot.
+//! A catalog comes from the listing and from encryption headers, so it has no keys or values, and cannot show corruption inside a snapshot.
 //! Unlike an [inventory](crate::inventory), it describes the store for one Etcd, and can summarize the deltas.
 
-mod restorable_ranges;
 #[cfg(test)]
 mod tests;
 
@@ -11,11 +10,10 @@ use druid_etcd_format::Revision;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use self::restorable_ranges::restorable_ranges;
 use crate::inventory::{SnapshotKind, each_timeline};
 use crate::listing::{Listing, Object};
 use crate::point::Range;
-use crate::restorable::{Loss, ReadSoFar, predict};
+use crate::restorable::{Loss, ReadSoFar, predict, restorable_ranges};
 use crate::timeline::{Reason, SelectError, TimelineId};
 
 /// How a catalog lists the deltas.
@@ -55,6 +53,9 @@ pub struct Catalog {
     pub timelines: Vec<CatalogTimeline>,
     /// The names of the snapshots that a tag excludes from restores.
     pub excluded: Vec<String>,
+    /// The number of snapshots that no key of the Etcd decrypts. The ranges omit them.
+    #[serde(default)]
+    pub undecryptable: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,16 +90,16 @@ pub struct CatalogEntry {
 }
 
 impl Catalog {
-    /// `current` is the timeline that a restore of the Etcd selects.
+    /// `current` is the timeline that a restore of the Etcd selects. `known` has the snapshots that no key decrypts.
     pub fn new(
         listing: &Listing,
+        known: &ReadSoFar,
         current: Result<TimelineId, SelectError>,
         detail: Detail,
     ) -> Self {
         let blocker = match &current {
             Ok(timeline) => {
-                let prediction =
-                    predict(&listing.on(*timeline), &ReadSoFar::default(), Loss::Refused);
+                let prediction = predict(&listing.on(*timeline), known, Loss::Refused);
                 prediction.err().map(|refusal| refusal.to_string())
             }
             Err(ambiguity) => Some(ambiguity.to_string()),
@@ -108,9 +109,10 @@ impl Catalog {
             current_timeline: current.ok(),
             blocker,
             timelines: each_timeline(listing)
-                .map(|selected| CatalogTimeline::new(&selected, detail))
+                .map(|selected| CatalogTimeline::new(&selected, known, detail))
                 .collect(),
             excluded: listing.excluded().map(|name| name.to_string()).collect(),
+            undecryptable: known.damaged.len(),
         }
     }
 
@@ -127,10 +129,10 @@ impl Catalog {
 
 impl CatalogTimeline {
     /// Describes the selected timeline of the listing.
-    fn new(listing: &Listing, detail: Detail) -> Self {
+    fn new(listing: &Listing, known: &ReadSoFar, detail: Detail) -> Self {
         let mut snapshots: Vec<CatalogEntry> = Vec::new();
         for snapshot in listing.snapshots() {
-            let entry = CatalogEntry::new(listing, snapshot);
+            let entry = CatalogEntry::new(listing, snapshot, known);
             match snapshots.last_mut() {
                 Some(run) if detail == Detail::Summary && run.is_continued_by(&entry) => {
                     run.extend(entry);
@@ -145,14 +147,14 @@ impl CatalogTimeline {
             reason: timeline.reason(),
             parent: timeline.parent(),
             fork_revision: timeline.fork_revision(),
-            ranges: restorable_ranges(listing),
+            ranges: restorable_ranges(listing, known),
             snapshots,
         }
     }
 }
 
 impl CatalogEntry {
-    fn new(listing: &Listing, snapshot: &Object) -> Self {
+    fn new(listing: &Listing, snapshot: &Object, known: &ReadSoFar) -> Self {
         Self {
             key: snapshot.key.to_string(),
             kind: if snapshot.is_full() {
@@ -165,7 +167,7 @@ impl CatalogEntry {
             last: snapshot.last_revision(),
             taken_at: listing.date(snapshot),
             size: snapshot.bytes,
-            defect: snapshot.defect().map(|defect| defect.to_string()),
+            defect: known.damage(snapshot),
         }
     }
 

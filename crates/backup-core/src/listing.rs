@@ -27,7 +27,7 @@ pub struct Object {
 }
 
 impl Object {
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.key.name.kind() == Kind::Full
     }
 

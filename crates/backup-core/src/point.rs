@@ -22,7 +22,8 @@ use serde::{Deserialize, Serialize};
 
 use super::timeline::TimelineId;
 pub use cut::Cut;
-pub use ranges::{Range, ranges};
+pub use ranges::Range;
+pub(crate) use ranges::unbroken_ranges;
 pub use time::{ParseTimeError, lacks_zone, parse_time};
 pub use unreachable::{Cause, Landmark, Nearest, Unreachable};
 pub use warning::TimeWarning;

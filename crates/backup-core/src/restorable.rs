@@ -30,6 +30,7 @@ mod incomplete_base;
 mod latest;
 mod overlaps;
 mod prediction;
+mod ranges;
 mod refusal;
 mod second_history;
 mod targeted;
@@ -46,6 +47,7 @@ use super::point::{Cause, Nearest, Target, TimeWarning, Unreachable};
 use super::timeline::TimelineId;
 pub use incomplete_base::{describe_corrupt_base, skipped_change_of_users};
 pub use prediction::{BackupCoverage, coverage_by_name, pending_comparison, predict};
+pub use ranges::restorable_ranges;
 pub use refusal::Refusal;
 
 /// Whether a restore may end before its target.

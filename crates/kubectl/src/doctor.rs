@@ -1,19 +1,21 @@
 //! `kubectl druid doctor`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-use druid_api::Etcd;
+use druid_backup_core::catalog::Detail;
 use druid_common::clock;
 use druid_common::expiry::expiry;
 use druid_etcd::members::Members;
 use druid_operator_core::election::DEFAULT_LEASE;
 use druid_operator_core::ops_task;
-use druid_operator_core::render::{CertificateReference, Spec, certificates};
+use druid_operator_core::render::{
+    CertificateReference, SecretReference, certificates, secret_references,
+};
 use druid_operator_core::status::Lookup;
 use futures_util::future::join_all;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Secret};
 use kube::api::{Api, ListParams};
 
 use super::api::lookup;
@@ -23,7 +25,9 @@ use super::error::KubectlError;
 use super::move_cluster::certificate_covers;
 use super::output::{colours, show};
 use super::sidecar::MemberAnswers;
-use crate::logic::doctor::{Certificate, DoctorInputs, OverallHealth, diagnose};
+use crate::logic::doctor::{
+    Certificate, DoctorInputs, OptionalCheck, OverallHealth, ReferencedSecret, diagnose,
+};
 use crate::logic::{EtcdObject, Name};
 
 /// The exit code when action is needed. `druid preflight` uses the same code for blockers.
@@ -84,34 +88,45 @@ impl Cluster {
             election_leases,
             tasks,
             events,
-            certificates,
+            (certificates, secrets),
             answers,
             access,
             has_several_nodes,
+            catalog,
         ) = tokio::join!(
             self.pods(&etcd.name),
             self.leases(&etcd.name),
             self.election_leases(operator_lease),
             self.found_tasks(Some(&self.namespace)),
             self.warnings(),
-            self.certificates(etcd.readable()),
+            self.secrets(etcd),
             answers,
             self.access(etcd),
             self.has_several_nodes(),
+            self.catalog(etcd, Detail::Summary),
         );
         let (tasks, unreadable_tasks) = match tasks {
             Ok(tasks) => (Lookup::Found(tasks.parsed), tasks.unreadable),
             Err(error) => (Lookup::Unknown(error.to_string()), BTreeMap::new()),
         };
 
-        DoctorInputs {
+        // A user who selects the Lease expects its check to run.
+        let mut forbidden = Vec::new();
+        if is_forbidden(&election_leases) && operator_lease.is_none() {
+            forbidden.push(OptionalCheck::Operator);
+        }
+        if is_forbidden(&has_several_nodes) {
+            forbidden.push(OptionalCheck::Nodes);
+        }
+
+        let inputs = DoctorInputs {
             missing_name: self.missing_sidecar_name(etcd).await,
             etcd: etcd.clone(),
             state_error: subject.state_error.clone(),
             unreadable_tasks,
             pods,
             leases,
-            election_leases,
+            election_leases: lookup(election_leases),
             certificates,
             tasks,
             events,
@@ -119,17 +134,21 @@ impl Cluster {
             unasked: answers.unasked,
             api_server_errors: answers.api_server_errors,
             access,
-            has_several_nodes,
-        }
+            has_several_nodes: lookup(has_several_nodes),
+            catalog,
+            secrets,
+            forbidden,
+        };
+        inputs.with_cause_of_failed_queries()
     }
 
     /// Returns the Secret of the sidecars' certificate and the name to add, if the operator accepts none of its names.
     pub(super) async fn missing_sidecar_name(&self, etcd: &EtcdObject) -> Lookup<(String, String)> {
-        let Some(parsed) = etcd.readable() else {
+        // A takeover checks an Etcd that no operator of this kind has reconciled, for which this is the latest spec.
+        let Ok(applied) = etcd.applied() else {
             return Lookup::Missing;
         };
-        let spec = Spec::parse(parsed).ok();
-        let Some(tls) = spec.and_then(|spec| spec.pods.ok()?.backup_tls) else {
+        let Some(tls) = applied.spec.pods.ok().and_then(|pods| pods.backup_tls) else {
             return Lookup::Missing;
         };
         let secret = match self.at(&etcd.namespace).secret(&tls.server).await {
@@ -138,7 +157,7 @@ impl Cluster {
             Lookup::Unknown(why) => return Lookup::Unknown(why),
         };
 
-        let sidecar = ops_task::Cluster::of(parsed).sidecar;
+        let sidecar = ops_task::Cluster::of(&applied.etcd).sidecar;
         let hosts = [sidecar.server_name(), sidecar.local_name()];
         match hosts.map(|host| certificate_covers(&secret, &host)) {
             [Some(true), _] | [_, Some(true)] => Lookup::Missing,
@@ -149,42 +168,69 @@ impl Cluster {
         }
     }
 
-    async fn election_leases(&self, selected: Option<&Name>) -> Lookup<Vec<Lease>> {
+    async fn election_leases(&self, selected: Option<&Name>) -> Result<Vec<Lease>, KubectlError> {
         let namespace = selected.and_then(|lease| lease.namespace.as_deref());
         let name = selected.map_or(DEFAULT_LEASE, |lease| &lease.name);
         let named = ListParams::default().fields(&format!("metadata.name={name}"));
-        lookup(self.listed("list Leases", &self.of(namespace), named).await)
+        self.listed("list Leases", &self.of(namespace), named).await
     }
 
-    async fn has_several_nodes(&self) -> Lookup<bool> {
+    async fn has_several_nodes(&self) -> Result<bool, KubectlError> {
         let (api, two) = (
             Api::<Node>::all(self.client.clone()),
             ListParams::default().limit(2),
         );
         let nodes = self.request("list nodes", api.list_metadata(&two)).await;
-        lookup(nodes.map(|nodes| nodes.items.len() > 1))
+        Ok(nodes?.items.len() > 1)
     }
 
-    /// Reads the expiry of the certificates that the pods mount, with one request per Secret.
-    async fn certificates(&self, etcd: Option<&Etcd>) -> Vec<Certificate> {
-        let pods = etcd.and_then(|it| Spec::parse(it).ok()?.pods.ok());
-        let mut places: BTreeMap<&str, Vec<CertificateReference<'_>>> = BTreeMap::new();
-        for of in pods.iter().flat_map(certificates) {
-            places.entry(of.secret).or_default().push(of);
-        }
-        let each = places.into_iter().map(async |(name, places)| {
-            let secret = self.secret(name).await;
-            let certificate = |of: CertificateReference<'_>| Certificate {
-                secret: name.to_owned(),
-                key: of.key.to_owned(),
-                expires: match &secret {
-                    Lookup::Found(secret) => Lookup::Found(expiry(secret, of.key, of.of)),
-                    Lookup::Missing => Lookup::Missing,
-                    Lookup::Unknown(why) => Lookup::Unknown(why.clone()),
-                },
-            };
-            places.into_iter().map(certificate).collect::<Vec<_>>()
-        });
-        join_all(each).await.into_iter().flatten().collect()
+    /// Reads each referenced Secret once. Returns the certificates that the pods mount, and the state of the Secrets.
+    async fn secrets(&self, etcd: &EtcdObject) -> (Vec<Certificate>, Vec<ReferencedSecret>) {
+        let Ok(applied) = etcd.applied() else {
+            return (Vec::new(), Vec::new());
+        };
+        let mut references = secret_references(&applied.etcd);
+        references.sort_by(|one, other| one.name.cmp(&other.name));
+        references.dedup_by(|one, other| one.name == other.name);
+
+        let mut mounted: Vec<_> = applied.spec.pods.iter().flat_map(certificates).collect();
+        mounted.sort_by_key(|place| place.secret);
+
+        let names = references.iter().map(|reference| reference.name.as_str());
+        let names: BTreeSet<_> = names.chain(mounted.iter().map(|it| it.secret)).collect();
+        let reads = names
+            .into_iter()
+            .map(async |name| (name, self.secret(name).await));
+        let secrets: BTreeMap<_, _> = join_all(reads).await.into_iter().collect();
+
+        let certificate = |place: &CertificateReference<'_>| Certificate {
+            secret: place.secret.to_owned(),
+            key: place.key.to_owned(),
+            expires: read(&secrets[place.secret], |secret| {
+                expiry(secret, place.key, place.of)
+            }),
+        };
+        let state = |reference: &SecretReference| ReferencedSecret {
+            reference: reference.clone(),
+            is_terminating: read(&secrets[reference.name.as_str()], |secret| {
+                secret.metadata.deletion_timestamp.is_some()
+            }),
+        };
+        (
+            mounted.iter().map(certificate).collect(),
+            references.iter().map(state).collect(),
+        )
     }
+}
+
+fn read<T>(secret: &Lookup<Secret>, value: impl FnOnce(&Secret) -> T) -> Lookup<T> {
+    match secret {
+        Lookup::Found(secret) => Lookup::Found(value(secret)),
+        Lookup::Missing => Lookup::Missing,
+        Lookup::Unknown(why) => Lookup::Unknown(why.clone()),
+    }
+}
+
+fn is_forbidden<T>(result: &Result<T, KubectlError>) -> bool {
+    matches!(result, Err(KubectlError::Forbidden { .. }))
 }

@@ -9,6 +9,7 @@ use druid_backup_core::access::Access;
 use druid_backup_core::catalog::{Catalog, Detail};
 use druid_common::body_budget;
 use druid_etcd::members::Members;
+use druid_operator_core::etcds::EffectiveSpec;
 use druid_operator_core::ops_task::{
     Latest, NotRestorable, SidecarRole, TaskFailure, answering, chain, leading, restorable,
     restore_check,
@@ -68,9 +69,7 @@ enum QueryError {
     ApiServer { status: u16, message: String },
     #[error("the backup store did not respond within {} s", LIST_TIMEOUT.as_secs())]
     SlowStore,
-    #[error(
-        "the sidecar cannot list all snapshots; update its image, or use `kubectl druid restore-plan`"
-    )]
+    #[error("{}", NoCatalog::Unsupported)]
     CatalogUnsupported,
 }
 
@@ -114,7 +113,7 @@ impl Cluster {
     /// Queries the members through their sidecars.
     pub(super) async fn members(&self, etcd: &EtcdObject) -> MemberAnswers {
         // An invalid spec is reported separately.
-        let Some(Ok(spec)) = &etcd.readable().map(Spec::parse) else {
+        let Ok(EffectiveSpec { spec, .. }) = &etcd.applied() else {
             return MemberAnswers::default();
         };
 
@@ -158,7 +157,7 @@ impl Cluster {
 
     /// Returns the store access check of the first sidecar that provides it, or `Missing` without a store or members.
     pub(super) async fn access(&self, etcd: &EtcdObject) -> Lookup<Access> {
-        let spec = etcd.readable().and_then(|etcd| Spec::parse(etcd).ok());
+        let spec = etcd.applied().ok().map(|applied| applied.spec);
         let has_store = |spec: &Spec| spec.pods.as_ref().is_ok_and(|pods| pods.store.is_some());
         let Some(spec) = spec.filter(|spec| has_store(spec) && spec.replicas > 0) else {
             return Lookup::Missing;
@@ -180,9 +179,20 @@ impl Cluster {
         let spec = spec_for_listing(etcd)?;
         let route = format!("/snapshot/latest?{}={}", Detail::PARAMETER, detail.as_str());
 
-        self.query_store(&spec, &route, parse_catalog)
-            .await
-            .map_err(|error| NoCatalog::QueryFailed(error.to_string()))
+        let catalog = self.query_store(&spec, &route, parse_catalog).await;
+        catalog.map_err(|error| match &error {
+            StoreQueryError::Sidecar {
+                source: QueryError::CatalogUnsupported,
+                ..
+            } => NoCatalog::Unsupported,
+            StoreQueryError::Sidecar {
+                source: QueryError::Status { .. } | QueryError::SlowStore,
+                ..
+            } => NoCatalog::QueryFailed(error.to_string()),
+            StoreQueryError::Client(_)
+            | StoreQueryError::NoPods
+            | StoreQueryError::Sidecar { .. } => NoCatalog::Unreachable(error.to_string()),
+        })
     }
 
     /// Returns the first valid response to a request that any sidecar can answer from the store.

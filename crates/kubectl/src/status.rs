@@ -1,6 +1,5 @@
 //! `kubectl druid status`.
 
-use druid_backup_core::catalog::Detail;
 use druid_common::clock;
 
 use super::args::EtcdStatusArgs;
@@ -14,13 +13,10 @@ pub(super) async fn run(cluster: &Cluster, args: &EtcdStatusArgs) -> Result<(), 
     let subject = cluster.doctor_subject(&name).await?;
     let etcd = &subject.etcd;
 
-    let (observed, catalog) = tokio::join!(
-        cluster.doctor_inputs(&subject, cluster.members(etcd), None),
-        cluster.catalog(etcd, Detail::Summary),
-    );
+    let observed = Box::pin(cluster.doctor_inputs(&subject, cluster.members(etcd), None)).await;
 
     let now = clock::now();
-    let report = StatusReport::new(&observed, &catalog, now);
+    let report = StatusReport::new(&observed, now);
     show(&report, args.output, || report.text(now, colours()));
     Ok(())
 }

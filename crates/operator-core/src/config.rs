@@ -18,9 +18,9 @@ use thiserror::Error;
 use super::gates::Gates;
 use super::reader::{ConfigProblem, ConfigWarning, Notes, Section};
 use crate::election::Terms;
+use crate::leases::Thresholds;
 use crate::render::NetworkPolicies;
 use crate::rollout::Policy;
-use crate::status::Thresholds;
 pub use fields::{FIELDS, Field};
 
 /// `apiVersion` of the file.

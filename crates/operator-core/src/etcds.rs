@@ -54,10 +54,11 @@ pub use pace::{Pace, StatusWrite};
 pub use pinned_images::PinnedImages;
 pub use predecessor::Predecessor;
 pub use processes::{
-    Process, endpoint, etcd_restarts, incarnation, manually_changed_template, process, stranded,
+    ContainerFailure, Process, container_failure, endpoint, etcd_restarts, incarnation,
+    manually_changed_template, process, stranded,
 };
 pub use pvcs::{Growth, LeftoverClaim, claim_warning, growth, is_bound, unscheduled_claims};
-pub use readiness_update::{MemberObjects, ReadinessStep, readiness_step};
+pub use readiness_update::{LeaseAges, MemberObjects, ReadinessStep, readiness_step};
 pub use releases::tagged_version;
 pub use releases::{Releases, UnknownRelease, template_image};
 pub use revisions::{MemberTemplate, RevisionHistory};

@@ -6,6 +6,7 @@
 //! and invalid values; etcd-druid ignores the first two.
 
 pub mod arbiter;
+pub mod assessment;
 pub mod compaction;
 pub mod config;
 pub mod copy_task;
@@ -24,7 +25,7 @@ pub mod metrics;
 pub mod ops_task;
 pub mod permissions;
 pub mod pod_blocker;
-mod pods;
+pub mod pods;
 mod reader;
 mod released_messages;
 pub mod render;

@@ -59,7 +59,7 @@ pub use maintenance::{
     Backups, CompactionTarget, Maintenance, Next, begin_compaction, maintenance_summary,
     record_cleared_no_space, record_compaction, record_defragmentation,
 };
-pub use metrics::{Labels, PresentTasks, TaskMetrics};
+pub use metrics::{Labels, PresentTasks, TaskMetrics, unresolved_failures};
 pub use owner::Owner;
 pub use progress::Progress;
 pub use queue::{claims, next_in_line, replaced_member};

@@ -12,6 +12,14 @@ use thiserror::Error;
 /// A new pod is briefly unschedulable while its volume is provisioned.
 const SCHEDULING_GRACE: SignedDuration = SignedDuration::from_secs(15);
 
+/// The scheduler's reasons for a volume whose node is not available, before and since Kubernetes 1.33.
+const NODE_UNAVAILABLE: [&str; 2] = [
+    "volume node affinity conflict",
+    "didn't match PersistentVolume's node affinity",
+];
+/// The scheduler's reason for a PVC that no provisioner or volume has taken.
+const UNBOUND_CLAIM: &str = "unbound immediate PersistentVolumeClaims";
+
 const FAILED_CREATE: &str = "FailedCreate";
 const SUCCESSFUL_CREATE: &str = "SuccessfulCreate";
 
@@ -66,6 +74,11 @@ impl PodBlocker {
         matches!(self, Self::Denied(reason) if !reason.contains("exceeded quota"))
     }
 
+    /// Returns whether the pod's volume ties it to a node that is gone or does not respond.
+    pub fn is_node_unavailable(&self) -> bool {
+        matches!(self, Self::Unschedulable(reason) if NODE_UNAVAILABLE.iter().any(|text| reason.contains(text)))
+    }
+
     /// Like [`Self::from_events`], for one pod of a StatefulSet.
     pub fn from_stateful_set_events(events: &[Event], pod: &str) -> Option<Self> {
         // The Events about the pod's PVC do not match. If the PVC is denied, the pod's Event repeats the reason.
@@ -88,6 +101,10 @@ impl Diagnostic for PodBlocker {
     fn remedy(&self) -> String {
         let remedy = match self {
             Self::Denied(_) => "change the spec, or the quota or policy that denies the pod",
+            Self::Unschedulable(reason) if reason.contains(UNBOUND_CLAIM) => {
+                "check that the StorageClass of its PVC exists and can provision a volume; to change the class of a new \
+                 Etcd, delete the Etcd, delete the unbound PVCs, which hold no data, and create the Etcd again"
+            }
             Self::Unschedulable(_) => {
                 "provide a suitable node, or change the resources or scheduling constraints"
             }

@@ -1,8 +1,12 @@
 //! Pod helpers that several controllers share.
 
+mod facts;
+
 use druid_upgrade::etcd::links::SETTLE_TIME;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+
+pub use self::facts::{PodFacts, PodProblem};
 
 /// Returns whether a pod is ready and not terminating.
 pub fn ready(pod: &Pod) -> bool {

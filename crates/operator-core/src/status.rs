@@ -12,11 +12,17 @@
 //!   member that serves before it holds its Lease is `Ready` with `Serving`. The condition is `Unknown` with
 //!   `QuorumNotFormed` before the first quorum, and with `NoLeader` during an election. After two minutes without a
 //!   ready pod, it is `False`, so that the quorum alert fires.
+//! - A quorum is not enough for `Ready`: a pod must be in the client Service. A member with an expired Lease does not
+//!   count toward the quorum.
 //! - Quorum is based on `spec.replicas`, not on the registered members, so one of three is not a quorum. If the result
 //!   depends on unregistered members, it is `Unknown` with `TooFewMembersInStatus`.
 //! - Without `deltaSnapshotPeriod`, the sidecar's default applies. etcd-druid crashes in that case.
 //! - A full snapshot is due at its scheduled time plus its timeout, so `BackupReady` does not flap. A failure does not
 //!   depend on the previous condition. If delta snapshots are disabled, full snapshots are enough.
+//! - A lasting failure that the sidecar reports makes `BackupReady` false, even while delta snapshots succeed. Snapshots
+//!   are not late just after a hibernation.
+//! - `ClusterIDMismatch` counts only running members.
+//! - `status.ready` stays true while a defragmentation takes one member out of the client Service.
 //! - Nothing changes during hibernation, not even transition times.
 //! - A pod's own revision determines whether it is updated, because the counters of a StatefulSet never converge with
 //!   `OnDelete`. `currentReplicas` counts the pods that need no update, and `replicas` counts all pods.
@@ -24,54 +30,45 @@
 //!   scale-in, it does so when the removed members have been cleaned up.
 
 pub mod auth;
-mod backup;
 mod bootstrap;
 mod cluster_id;
 mod corruption;
 mod data_loss;
 mod events;
 mod history;
-mod identity;
 mod inputs;
 mod joining;
-mod lease_clocks;
 mod links;
 mod members;
 pub mod metrics;
 pub mod operation;
 mod pods;
 pub mod progress;
-mod quorum;
 mod restored;
 pub(super) mod scale_in_blocker;
 mod scaling;
 mod start_problems;
 #[cfg(test)]
 mod tests;
-mod timing;
 pub mod unreadable;
 mod version;
 
 use druid_api::EtcdStatus;
 use druid_api::conditions::{BY_STATUS, Finding, Kind, Truth, awaiting_operator, find, merge};
 use druid_api::names::{MANAGED_BY, MANAGER, PART_OF};
+use druid_util::lines::excerpt;
 use jiff::{SignedDuration, Timestamp};
 
-use self::members::{Member, State};
 use self::start_problems::{not_all_ready, start_problems, start_reports};
-use self::timing::Timing;
+pub(crate) use crate::assessment::NOT_CHECKED;
+use crate::assessment::{Assessment, Explanation, Member, Service, Timing, assess, is_overdue};
 pub use events::backup_events;
 pub use history::RECENT_FORK_REASON;
-pub use inputs::{
-    Backup, BackupPlan, ClaimWarning, Lookup, MemberLease, Pod, ScaleIn, SnapshotLease,
-    StatefulSet, StatusInputs, Thresholds,
-};
-pub use lease_clocks::LeaseClocks;
+pub use inputs::{ClaimWarning, Lookup, ScaleIn, StatefulSet, StatusInputs};
 pub use links::has_broken_link;
-pub(crate) use quorum::NOT_CHECKED;
 pub use restored::restore_bump;
 pub use scaling::is_scale_out_reason;
-pub use start_problems::{not_started, start_warning};
+pub use start_problems::{RECOVER_COMMAND, not_started, start_warning};
 pub use version::reported_versions;
 
 /// The status to write, and how long it stays valid.
@@ -93,19 +90,21 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
         };
     }
     let mut timing = Timing::at(now);
+    let mut excused_pods = 0;
     let mut found = if inputs.replicas == 0 {
         status.members = None;
         hibernated(inputs)
     } else {
-        let members = members::members(inputs, &mut timing);
-        let before = status.members.take().unwrap_or_default();
-        let written = members::written(&members, &before, timing);
-        status.members = (!written.is_empty()).then_some(written);
+        let assessment = assess(&inputs.evidence(), &mut timing);
+        excused_pods = count_defragmenting_pods(inputs, &assessment);
+
+        let stored = status.members.take().unwrap_or_default();
+        let entries = members::entries(&assessment.members, &stored, now);
+        status.members = (!entries.is_empty()).then_some(entries);
         status.version = version::member_versions(inputs);
-        history::note(inputs, &members, &mut status, &mut timing);
-        conditions(inputs, &members, &mut timing)
+        history::note(inputs, &assessment.members, &mut status, &mut timing);
+        conditions(inputs, &assessment, &mut timing)
     };
-    auth::withhold_readiness(inputs, &mut found);
     let ready = |it: &Finding| it.kind == Kind::AllMembersReady && it.status == Truth::True.word();
     let all_ready = found.iter().any(ready);
     let is_bootstrapping = bootstrap::note(inputs, all_ready, &mut status, now);
@@ -123,7 +122,7 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
     {
         merge(&mut status, &[scaled.kind], vec![scaled], now);
     }
-    pods::count(inputs, &mut status);
+    pods::count(inputs, excused_pods, &mut status);
     if !inputs.addresses.is_empty() {
         status.ready = Some(all_ready);
     }
@@ -142,42 +141,79 @@ pub fn next_change(inputs: &StatusInputs, now: Timestamp) -> Option<Timestamp> {
     status(inputs, now).next_change
 }
 
-fn conditions(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) -> Vec<Finding> {
+/// A defragmentation takes a pod out of the client Service, so that its clients use the other members meanwhile.
+fn count_defragmenting_pods(inputs: &StatusInputs, assessment: &Assessment) -> u16 {
+    let is_defragmenting = |member: &Member| {
+        matches!(
+            member.explanation,
+            Some(Explanation::Defragmentation { .. })
+        ) && !inputs.is_pod_ready(&member.pod)
+    };
+    let is_served = assessment.service == Service::Served;
+    u16::from(is_served && assessment.members.iter().any(is_defragmenting))
+}
+
+fn conditions(inputs: &StatusInputs, assessment: &Assessment, timing: &mut Timing) -> Vec<Finding> {
     let mut found = vec![
-        quorum::ready(inputs, members, timing),
-        all_ready(inputs, members, timing),
+        ready(inputs, assessment.service),
+        all_ready(inputs, assessment, timing),
         pods::all_updated(inputs),
         pods::volumes_ready(inputs),
-        cluster_id::mismatch(inputs, members),
+        cluster_id::mismatch(inputs, &assessment.members),
     ];
-    let backup = inputs.backup.as_ref();
-    let ready = members.iter().filter(|it| it.why.state() == State::Ready);
-    let failure = ready
-        .filter_map(|it| inputs.leases.get(&it.name))
-        .find_map(|it| it.backup_failure.as_deref());
-    let standing = history::leader_standing(inputs, members);
-    let warning = standing.and_then(|it| it.tag_warning.as_deref());
-    found.extend(backup.map(|backup| backup::backup_ready(backup, failure, warning, timing)));
+    found.extend(backup_ready(inputs, assessment));
     found
 }
 
-/// Computes the condition `AllMembersReady`.
-fn all_ready(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) -> Finding {
-    let kind = Kind::AllMembersReady;
-    let problems = start_problems(inputs);
-    if members.is_empty()
-        && (problems.is_empty() || !quorum::is_overdue(inputs, kind, BOOTSTRAP_GRACE, timing))
-    {
-        return quorum::no_members(kind);
+/// Computes the condition `Ready`.
+fn ready(inputs: &StatusInputs, service: Service) -> Finding {
+    let mut condition = service.condition();
+    if condition.status == Truth::False.word() {
+        condition.message.push_str(&start_reports(inputs));
     }
-    let ready = |member: &Member| member.why.state() == State::Ready;
-    if members.len() == usize::from(inputs.replicas) && members.iter().all(ready) {
+    condition
+}
+
+/// Computes the condition `BackupReady`. A sidecar's warning changes only the message, because backups and restores work.
+fn backup_ready(inputs: &StatusInputs, assessment: &Assessment) -> Option<Finding> {
+    let health = assessment.backups.as_ref()?;
+    let mut condition = health.condition();
+
+    let standing = history::leader_standing(inputs, &assessment.members);
+    if let Some(warning) = standing.and_then(|standing| standing.tag_warning.as_deref()) {
+        let warning = excerpt(warning, MAX_WARNING_CHARS);
+        condition.message = format!("{}. Warning: {warning}", condition.message);
+    }
+    Some(condition)
+}
+
+/// Computes the condition `AllMembersReady`.
+fn all_ready(inputs: &StatusInputs, assessment: &Assessment, timing: &mut Timing) -> Finding {
+    let kind = Kind::AllMembersReady;
+    let like_ready = |service: Service| Finding {
+        kind,
+        ..service.condition()
+    };
+
+    let members = &assessment.members;
+    if !members.iter().any(Member::is_registered) {
+        let stored = find(&inputs.previous, kind);
+        if start_problems(inputs).is_empty() || !is_overdue(stored, BOOTSTRAP_GRACE, timing) {
+            return like_ready(Service::NoMembers);
+        }
+    }
+
+    if !members.iter().all(Member::is_ready) {
+        not_all_ready(inputs)
+    } else if assessment.service == Service::AwaitsAuthentication {
+        like_ready(Service::AwaitsAuthentication)
+    } else {
         let message = "All members are ready";
         Finding::new(kind, Truth::True, "AllMembersReady", message)
-    } else {
-        not_all_ready(inputs)
     }
 }
+
+const MAX_WARNING_CHARS: usize = 1000;
 
 /// The members of a new cluster wait briefly for each other, which deserves no warning.
 const BOOTSTRAP_GRACE: SignedDuration = SignedDuration::from_secs(15);

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 
 use druid_api::{Condition, Etcd, EtcdMember, EtcdStatus};
 use druid_backup_core::snapshotter::Schedule;
-use druid_operator_core::status::{
-    Backup, BackupPlan, ClaimWarning, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet,
-    StatusInputs, Thresholds, status,
-};
+use druid_operator_core::assessment::{Backup, BackupPlan, SnapshotLease};
+use druid_operator_core::leases::{MemberLease, Thresholds};
+use druid_operator_core::pods::PodFacts;
+use druid_operator_core::status::{ClaimWarning, Lookup, StatefulSet, StatusInputs, status};
 use druid_upgrade::etcd::member::MemberName;
 use druid_util::duration::GoDuration;
 use jiff::{SignedDuration, Timestamp};
@@ -155,6 +155,7 @@ fn member_leases(leases: &BTreeMap<String, Value>) -> BTreeMap<MemberName, Membe
                     start: None,
                     standing: None,
                     backup_failure: None,
+                    is_failure_lasting: false,
                     restore: None,
                     loss: None,
                     corruption: None,
@@ -181,12 +182,13 @@ fn claims(etcd: &Etcd, name: &str, replicas: u16) -> BTreeMap<String, Vec<ClaimW
         .collect()
 }
 
-fn pods(name: &str, count: u16) -> BTreeMap<String, Pod> {
-    let pod = Pod {
+fn pods(name: &str, count: u16) -> BTreeMap<String, PodFacts> {
+    let pod = PodFacts {
         revision: Some("r1".to_owned()),
-        containers_ready: false,
+        is_ready: false,
         is_etcd_ready: false,
         is_scheduled: true,
+        ..PodFacts::default()
     };
     (0..count)
         .map(|ordinal| (format!("{name}-{ordinal}"), pod.clone()))
@@ -235,6 +237,7 @@ fn inputs_of(case: &str, folder: &Path, etcd: &Etcd) -> StatusInputs {
         claims: Lookup::Found(claims(etcd, &name, replicas)),
         live: None,
         restore_bump: None,
+        running_tasks: Vec::new(),
         thresholds: Thresholds::default(),
         previous: EtcdStatus {
             conditions: Some(foreign.collect()),

@@ -59,7 +59,8 @@ impl LeaseState {
 
     /// Returns the ID with which the member of a member Lease ran last.
     pub fn member(&self) -> Option<MemberId> {
-        holder_member(self.holder.as_deref()?)
+        let (id, _) = self.holder.as_deref()?.split_once(':')?;
+        MemberId::from_hex(id)
     }
 
     /// Returns the cluster in which the member of a member Lease ran last.
@@ -75,12 +76,6 @@ impl LeaseState {
             None => RunHistory::Never,
         }
     }
-}
-
-/// Returns the member ID in the `holderIdentity` of a member Lease.
-pub fn holder_member(holder: &str) -> Option<MemberId> {
-    let (id, _) = holder.split_once(':')?;
-    MemberId::from_hex(id)
 }
 
 /// Returns the last backed-up revision of `cluster`, if the Leases know it. They do not if they were recreated, or if

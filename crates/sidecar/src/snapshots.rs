@@ -9,6 +9,7 @@ use druid_backup_core::catalog::{Catalog, Detail};
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::Layout;
 use druid_backup_core::names::Prefix;
+use druid_backup_core::restorable::ReadSoFar;
 use druid_backup_core::rpo::Rpo;
 use druid_backup_core::snapshotter::{Answer, Health, SnapshotterState};
 use druid_backup_core::timeline::{TimelineId, TimelineStatus};
@@ -18,6 +19,7 @@ use druid_etcd_format::data_dir::ClusterId;
 use druid_sidecar_core::recovery::lineage::own_timeline;
 use druid_sidecar_core::snapshot::{self, describe, place};
 use druid_store::digests::Digests;
+use druid_store::undecryptable::undecryptable;
 use druid_util::lines::{MAX_ERROR_CHARS, excerpt};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -130,7 +132,13 @@ impl MemberSnapshots {
         cluster: Option<ClusterId>,
         detail: Detail,
     ) -> Result<Catalog, SnapshotFailure> {
-        let listing = tokio::time::timeout(self.deadlines.quick, self.verifier.location.listing())
+        let location = &self.verifier.location;
+        let read = async {
+            let listing = location.listing().await?;
+            let undecryptable = undecryptable(location.store.as_ref(), &listing).await?;
+            Ok((listing, ReadSoFar::with_undecryptable(undecryptable)))
+        };
+        let (listing, known) = tokio::time::timeout(self.deadlines.quick, read)
             .await
             .map_err(|_| SnapshotFailure::ListingTimedOut)?
             .map_err(SnapshotFailure::Store)?;
@@ -141,7 +149,7 @@ impl MemberSnapshots {
         );
 
         // Planning a restore for each range of a large store would delay the Lease renewals.
-        tokio::task::spawn_blocking(move || Catalog::new(&listing, current, detail))
+        tokio::task::spawn_blocking(move || Catalog::new(&listing, &known, current, detail))
             .await
             .map_err(SnapshotFailure::Panicked)
     }

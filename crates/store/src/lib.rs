@@ -37,6 +37,7 @@ mod site;
 #[cfg(test)]
 mod tests;
 pub mod timeouts;
+pub mod undecryptable;
 pub mod upload;
 pub mod watchdog;
 
@@ -165,7 +166,7 @@ pub enum ErrorKind {
     #[error("the object does not exist")]
     NotFound,
     /// The bucket, container or directory does not exist.
-    #[error("the container {0:?} does not exist; create it, or check --store-container")]
+    #[error("the bucket or container {0:?} does not exist; create it, or correct its name")]
     NoContainer(String),
     /// The credentials cannot be loaded, or the store does not accept them for any request.
     #[error("access denied ({0}); check the backup store's credentials")]

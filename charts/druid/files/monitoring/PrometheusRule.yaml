@@ -59,15 +59,13 @@ groups:
       severity: critical
     annotations:
       summary: >-
-        Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} has lost quorum
+        Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} has lost quorum, or has no ready pod
       description: >-
-        A majority of the members is not ready. Writes and linearizable reads fail.
+        A majority of the members is not ready, or no pod is in the client Service. Writes and linearizable reads fail.
       runbook_url: docs/runbooks/alerts.md#etcdquorumlost
       runbook: >-
-        Find the unready members with `kubectl druid list -n {{ $labels.etcd_namespace }}` and `kubectl get etcd
-        {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} -o yaml` (status.members). Check their pods, nodes and
-        volumes. Do not delete any PVC: recovery may need its data. If a majority of the members has permanently lost
-        its data, run `kubectl druid recover {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --confirm`.
+        Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which names the members, the cause
+        and the remedy. Do not delete any PVC: a recovery may need its data.
 
   - alert: EtcdQuorumAtRisk
     expr: >-
@@ -143,6 +141,25 @@ groups:
         Stop the clients, and run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`. The
         holders in `kubectl get leases -n {{ $labels.etcd_namespace }}` show the member ID, cluster ID and role of
         each member. Do not delete any PVC before you have decided which cluster to keep.
+
+  # The condition stays after a loss, so the alert is limited to the day of the loss.
+  - alert: EtcdDataLost
+    expr: >-
+      time() - max by (etcd_namespace, etcd) (druid_etcd_data_loss_timestamp_seconds) < 24 * 3600
+      and on (etcd_namespace, etcd) max by (etcd_namespace, etcd) (druid_etcd_members) > 0
+    for: 1m
+    labels:
+      severity: warning
+    annotations:
+      summary: >-
+        Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} lost its data within the last 24 hours
+      description: >-
+        The only member lost its data, and started empty because the Etcd has no backup store. The revision has returned
+        to 1.
+      runbook_url: docs/runbooks/alerts.md#etcddatalost
+      runbook: >-
+        Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`. Restart the clients that watch. If
+        the data matters, configure spec.backup.store.
 
   - alert: EtcdMemberDatabaseCorrupt
     expr: >-
@@ -244,11 +261,11 @@ groups:
       summary: >-
         The latest backup of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is too old
       description: >-
-        According to the snapshot Leases, the latest snapshot is older than the backup schedule allows. A restore
-        would lose all writes since that snapshot.
+        The latest snapshot is older than the backup schedule allows, or the leader's sidecar reports a lasting failure.
+        A restore would lose recent writes, or fail.
       runbook_url: docs/runbooks/alerts.md#etcdbackuptooold
       runbook: >-
-        Check the age of the backup with `kubectl druid list -n {{ $labels.etcd_namespace }}`. Take a snapshot with
+        Find the cause with `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`. Take a snapshot with
         `kubectl druid snapshot {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --full --wait`, which reports the
         cause if it fails. If the snapshot never starts, check the sidecar logs: `kubectl logs -n
         {{ $labels.etcd_namespace }} -c backup-restore -l app.kubernetes.io/part-of={{ $labels.etcd }} --prefix`.
@@ -412,7 +429,7 @@ groups:
   rules:
   - alert: EtcdTaskFailed
     expr: >-
-      max by (etcd_namespace, etcd, type, state) (etcddruid_operator_tasks{state="Failed",type!="verifyBackup"}) > 0
+      max by (etcd_namespace, etcd, type, state) (etcddruid_operator_task_unresolved_failures{type!="verifyBackup"}) > 0
       and on (etcd_namespace, etcd) max by (etcd_namespace, etcd) (druid_etcd_members) > 0
     for: 1m
     labels:
@@ -421,8 +438,8 @@ groups:
       summary: >-
         Task {{ $labels.type }} of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} failed
       description: >-
-        An EtcdOpsTask created by a user or the operator failed and will not be retried. The alert resolves when the
-        task is deleted, which happens automatically after spec.ttlSecondsAfterFinished.
+        An EtcdOpsTask created by a user or the operator failed and will not be retried. The alert resolves when a
+        later task of the same type succeeds, or when the task is deleted after spec.ttlSecondsAfterFinished.
       runbook_url: docs/runbooks/alerts.md#etcdtaskfailed
       runbook: >-
         Find the failed task with `kubectl get etcdopstasks -n {{ $labels.etcd_namespace }}`. Its status.lastErrors

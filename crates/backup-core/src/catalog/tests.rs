@@ -18,7 +18,12 @@ fn listing(keys: &[&str]) -> Listing {
 }
 
 fn summary(listing: &Listing) -> Catalog {
-    Catalog::new(listing, Ok(TimelineId::INITIAL), Detail::Summary)
+    Catalog::new(
+        listing,
+        &ReadSoFar::default(),
+        Ok(TimelineId::INITIAL),
+        Detail::Summary,
+    )
 }
 
 fn counts(catalog: &Catalog) -> Vec<usize> {
@@ -34,7 +39,12 @@ fn only_a_summary_merges_consecutive_deltas() {
     let listing = listing(&CHAIN);
     assert_eq!(counts(&summary(&listing)), [1, 3]);
 
-    let complete = Catalog::new(&listing, Ok(TimelineId::INITIAL), Detail::EachSnapshot);
+    let complete = Catalog::new(
+        &listing,
+        &ReadSoFar::default(),
+        Ok(TimelineId::INITIAL),
+        Detail::EachSnapshot,
+    );
     assert_eq!(counts(&complete), [1, 1, 1, 1]);
 }
 
@@ -65,7 +75,12 @@ fn chain_that_a_second_history_may_supersede_has_no_range() {
 #[test]
 fn ambiguous_store_has_no_default_range() {
     let ambiguity = SelectError::TwoWriters { active: Vec::new() };
-    let catalog = Catalog::new(&listing(&CHAIN), Err(ambiguity), Detail::Summary);
+    let catalog = Catalog::new(
+        &listing(&CHAIN),
+        &ReadSoFar::default(),
+        Err(ambiguity),
+        Detail::Summary,
+    );
 
     assert_eq!(catalog.latest_range(), None);
     assert!(catalog.blocker.unwrap().contains("--timeline"));
@@ -96,10 +111,41 @@ fn times_of_a_new_timeline_do_not_select_its_parent() {
     let listing = listing(&[FULL, FIRST_DELTA, "p/v2/Full-00000000-00000900-3600.gz"])
         .with_timelines([restored]);
 
-    let range = Catalog::new(&listing, Ok(id), Detail::Summary)
+    let range = Catalog::new(&listing, &ReadSoFar::default(), Ok(id), Detail::Summary)
         .latest_range()
         .unwrap();
     for time in [range.from, range.until] {
         assert_eq!(listing.timelines().at_time(id, time), id);
     }
+}
+
+#[test]
+fn inspect_prints_the_same_ranges() {
+    let listing = listing(&CHAIN);
+    let inventory = crate::inventory::of(
+        &listing,
+        &ReadSoFar::default(),
+        crate::inventory::Read::Nothing,
+    );
+    assert_eq!(
+        inventory.timelines[0].ranges,
+        summary(&listing).timelines[0].ranges
+    );
+}
+
+#[test]
+fn range_starts_at_the_first_full_snapshot_that_a_key_decrypts() {
+    let listing = listing(&[
+        FULL,
+        FIRST_DELTA,
+        "p/v2/Full-00000000-00000110-2500.gz",
+        SECOND_DELTA,
+    ]);
+    let with_old_key = listing.snapshots()[..2].iter().map(|it| it.key.clone());
+    let known = ReadSoFar::with_undecryptable(with_old_key);
+
+    let catalog = Catalog::new(&listing, &known, Ok(TimelineId::INITIAL), Detail::Summary);
+    let range = catalog.latest_range().unwrap();
+    assert_eq!((range.first.get(), range.last.get()), (110, 120));
+    assert_eq!((catalog.undecryptable, catalog.blocker), (2, None));
 }

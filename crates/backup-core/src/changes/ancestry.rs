@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 use druid_etcd_format::Revision;
 
 use crate::listing::Listing;
-use crate::point::ranges;
 use crate::restorable::ReadSoFar;
+use crate::restorable::restorable_ranges;
 use crate::timeline::{Timeline, TimelineId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,8 @@ impl Ancestry<'_> {
         let mut limit = Revision::new(revision.get() - 1)?;
 
         for timeline in self.lineage() {
-            let restorable = ranges(&self.listing.on(timeline.id), &ReadSoFar::default());
+            let restorable =
+                restorable_ranges(&self.listing.on(timeline.id), &ReadSoFar::default());
             if let Some(range) = restorable.iter().rfind(|range| range.first <= limit) {
                 return Some(Position {
                     timeline: timeline.id,

@@ -7,8 +7,8 @@ use serde::Serialize;
 use super::bursts::BURST_PAUSE;
 use super::{Burst, Bursts, Note, Operation, Period};
 use crate::listing::Listing;
-use crate::point::ranges;
 use crate::restorable::ReadSoFar;
+use crate::restorable::restorable_ranges;
 use crate::timeline::TimelineId;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -82,7 +82,7 @@ impl Summary {
             let before = burst.restore_revision;
             let restorable = by_timeline
                 .entry(burst.timeline)
-                .or_insert_with(|| ranges(&listing.on(burst.timeline), known));
+                .or_insert_with(|| restorable_ranges(&listing.on(burst.timeline), known));
             let follows_gap = self.notes.iter().any(|it| {
                 matches!(it.detail, Note::Collected { last, .. } | Note::Hole { last, .. } if last == before.get())
             });

@@ -8,8 +8,9 @@ use serde::Serialize;
 
 use super::{Restore, restore};
 use crate::listing::Listing;
-use crate::point::{Range, ranges};
+use crate::point::Range;
 use crate::restorable::ReadSoFar;
+use crate::restorable::restorable_ranges;
 use crate::timeline::{Reason, TimelineId, Timelines};
 
 /// The optional fields come from the timeline's record.
@@ -65,7 +66,7 @@ impl TimelineSummary {
             created: timeline.created(),
             writer: timeline.writer().map(str::to_owned),
             cluster: timeline.cluster().map(str::to_owned),
-            ranges: ranges(listing, known),
+            ranges: restorable_ranges(listing, known),
             restore: restore(listing, known),
         }
     }

@@ -44,6 +44,18 @@ pub struct BaseFacts {
 }
 
 impl ReadSoFar {
+    /// Returns the result of reading only encryption headers. No restore can use a snapshot whose key is missing.
+    pub fn with_undecryptable(snapshots: impl IntoIterator<Item = Key>) -> Self {
+        let reason = "no key decrypts it";
+        Self {
+            damaged: snapshots
+                .into_iter()
+                .map(|key| (key, reason.to_owned()))
+                .collect(),
+            ..Self::default()
+        }
+    }
+
     pub fn record_base(&mut self, key: &Key, facts: BaseFacts) {
         self.actual_revisions.insert(key.clone(), facts.revision);
 

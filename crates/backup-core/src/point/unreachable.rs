@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use thiserror::Error;
 
 use super::read_so_far::ReadSoFar;
-use super::{Target, ranges};
+use super::{Target, unbroken_ranges};
 use crate::listing::Listing;
 use crate::names::Key;
 use crate::timeline::TimelineId;
@@ -116,13 +116,13 @@ struct Landmarks<'a> {
 
 impl Landmarks<'_> {
     /// Returns both ends of each restorable range. An end on another timeline counts only if its revision alone selects
-    /// that timeline.
+    /// that timeline. The check for a second history is omitted, because it plans a restore, which can be refused in turn.
     fn range_ends(&self) -> Vec<Landmark> {
         let selected = self.listing.timeline().id;
 
         let mut ends = Vec::new();
         for timeline in self.listing.timelines().populated() {
-            for range in ranges(&self.listing.on(timeline.id), self.known) {
+            for range in unbroken_ranges(&self.listing.on(timeline.id), self.known) {
                 ends.push(self.landmark(timeline.id, range.first, Some(range.from)));
                 ends.push(self.landmark(timeline.id, range.last, Some(range.until)));
             }

@@ -1,7 +1,7 @@
 //! Restore decisions on listings, with simulated reads.
 
 use super::super::names::{Key, Prefix};
-use super::super::point::ranges;
+use super::super::point::unbroken_ranges;
 use super::*;
 
 const FULL: &str = "Full-00000000-00000101-10.gz";
@@ -182,7 +182,7 @@ fn coverage_is_the_highest_readable_revision() {
 fn ranges_start_at_full_snapshots_and_end_at_gaps() {
     let of = |names: &[&str], damaged: &[&str]| -> Vec<[i64; 4]> {
         let listing = listing(names);
-        let found = ranges(&listing, &known(&listing, damaged)).into_iter();
+        let found = unbroken_ranges(&listing, &known(&listing, damaged)).into_iter();
         found
             .map(|it| {
                 [
@@ -195,14 +195,14 @@ fn ranges_start_at_full_snapshots_and_end_at_gaps() {
             .collect()
     };
     let all = [FULL, A, B, NEXT, C];
-    assert_eq!(of(&all, &[]), [[101, 130, 10, 50]]);
-    assert_eq!(of(&all, &[NEXT]), [[101, 130, 10, 50]]);
-    assert_eq!(of(&all, &[A]), [[101, 101, 10, 10], [120, 130, 40, 50]]);
-    assert_eq!(of(&all, &[FULL]), [[120, 130, 40, 50]]);
-    assert_eq!(of(&[FULL, A, C], &[]), [[101, 110, 10, 20]]);
+    assert_eq!(of(&all, &[]), [[101, 130, 15, 50]]);
+    assert_eq!(of(&all, &[NEXT]), [[101, 130, 15, 50]]);
+    assert_eq!(of(&all, &[A]), [[101, 101, 10, 10], [120, 130, 45, 50]]);
+    assert_eq!(of(&all, &[FULL]), [[120, 130, 45, 50]]);
+    assert_eq!(of(&[FULL, A, C], &[]), [[101, 110, 15, 20]]);
     assert_eq!(
         of(&["Full-00000000-00000115-25.gz", B, C], &[]),
-        [[115, 130, 25, 50]]
+        [[115, 130, 30, 50]]
     );
     assert_eq!(of(&[A, B], &[]).len(), 0);
 }

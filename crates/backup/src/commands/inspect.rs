@@ -6,10 +6,12 @@ use std::process::ExitCode;
 
 use druid_backup_core::inventory::{self, Inventory, Read};
 use druid_backup_core::restorable::ReadSoFar;
+use druid_backup_core::restorable::restorable_ranges;
 use druid_backup_core::timeline::TimelineSelector;
 use druid_common::clock;
 use druid_store::input::Input;
 use druid_store::selection::StoreSelection;
+use druid_store::undecryptable::undecryptable;
 use serde::Serialize;
 
 use super::output::{self, Format};
@@ -60,7 +62,20 @@ pub async fn run(args: Args) -> ExitCode {
         Ok(listing) => listing,
         Err(error) => return output::fail("inspect", &error),
     };
-    let inventory = inventory::of(&listing, &ReadSoFar::default(), Read::Nothing);
+    let mut inventory = inventory::of(&listing, &ReadSoFar::default(), Read::Nothing);
+
+    // Without `--encryption-key`, the ranges are those of a user who has all keys.
+    let store = input.location.store.as_ref();
+    if store.keys().is_some() {
+        let known = match undecryptable(store, &listing).await {
+            Ok(snapshots) => ReadSoFar::with_undecryptable(snapshots),
+            Err(error) => return output::fail("inspect", &error),
+        };
+        for timeline in &mut inventory.timelines {
+            timeline.ranges = restorable_ranges(&listing.on(timeline.id), &known);
+        }
+    }
+
     let keys = match keys::usage(&input.location.store, &listing).await {
         Ok(keys) => keys,
         Err(error) => return output::fail("inspect", &error),

@@ -23,7 +23,7 @@ use super::doctor::backups::{identity, lease, store};
 use super::etcd_object::{EtcdObject, UnusableSpec};
 
 /// Why the store was not listed.
-#[derive(Debug, Error)]
+#[derive(Clone, Debug, Error)]
 pub enum NoCatalog {
     #[error(transparent)]
     Spec(#[from] UnusableSpec),
@@ -33,6 +33,14 @@ pub enum NoCatalog {
     Hibernated,
     #[error("the Etcd has no pods whose sidecars could list the store; use `druid inspect`")]
     NoPods,
+    #[error(
+        "the sidecar cannot list all snapshots; update its image, or use `kubectl druid restore-plan`"
+    )]
+    Unsupported,
+    /// No sidecar has responded.
+    #[error("{0}")]
+    Unreachable(String),
+    /// A sidecar has failed to list the store.
     #[error("{0}")]
     QueryFailed(String),
 }
@@ -74,6 +82,9 @@ pub struct BackupSummary {
     pub other_ranges: usize,
     /// Why the latest revision cannot be restored.
     pub blocker: Option<String>,
+    /// The number of snapshots that no key of the Etcd decrypts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undecryptable: Option<usize>,
     /// Why the condition `BackupReady` is false.
     pub failure: Option<String>,
     /// The latest backup according to the snapshot Leases.
@@ -111,6 +122,7 @@ impl BackupSummary {
             restorable: Answered::Known(None),
             other_ranges: 0,
             blocker: None,
+            undecryptable: None,
             failure: failure_message(etcd, Kind::BackupReady),
             last_reported: etcd.readable().and_then(|etcd| last_reported(etcd, leases)),
         };
@@ -120,8 +132,16 @@ impl BackupSummary {
                 summary.restorable = restorable_range(etcd, catalog);
                 summary.other_ranges = count_other_ranges(catalog);
                 summary.blocker.clone_from(&catalog.blocker);
+                summary.undecryptable = Some(catalog.undecryptable).filter(|count| *count > 0);
             }
             Err(why @ NoCatalog::NoStore) => summary.blocker = Some(why.to_string()),
+            // The Leases are renewed without a request to the store, so they would suggest a recent backup.
+            Err(why @ NoCatalog::QueryFailed(_)) => {
+                summary.restorable = Answered::Unknown(why.to_string());
+                if let Some(last) = &mut summary.last_reported {
+                    last.at = None;
+                }
+            }
             Err(why) => summary.restorable = Answered::Unknown(why.to_string()),
         }
         summary

@@ -1,8 +1,10 @@
 //! `kubectl druid doctor`: diagnoses one Etcd and recommends actions.
 //!
 //! [`diagnose`] builds a [`Report`] from [`DoctorInputs`]. Each problem is a [`Finding`] with evidence and a remedy. A
-//! check that could not run is a [`Gap`], and never counts as passed.
+//! check that could not run is a [`Gap`], and never counts as passed. The state of the members, the service and the backups
+//! comes from [`druid_operator_core::assessment`], as the operator's conditions do.
 
+mod availability;
 pub(crate) mod backups;
 mod certificates;
 mod cluster;
@@ -19,6 +21,7 @@ mod orders;
 pub(crate) mod page;
 mod pod;
 pub(crate) mod remedy;
+mod secrets;
 mod store_access;
 mod tasks;
 mod upgrade;
@@ -27,6 +30,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use druid_api::{EtcdOpsTask, Time};
 use druid_backup_core::access::Access;
+use druid_backup_core::catalog::Catalog;
+use druid_operator_core::pods::ready;
 use druid_operator_core::status::Lookup;
 use druid_upgrade::etcd::cluster::{Answered, ClusterState};
 use druid_upgrade::etcd::member::MemberName;
@@ -42,10 +47,12 @@ pub use self::certificates::{Certificate, Expiry};
 pub use self::cluster::Cluster;
 pub use self::databases::Database;
 pub use self::events::WarningEvent;
-pub use self::finding::{EvidenceSource, Finding, OrderingTask, Repair};
+pub use self::finding::{AbsentPod, BackupFault, EvidenceSource, Finding, OrderingTask, Repair};
 pub use self::members::Member;
 pub use self::remedy::Act;
+pub use self::secrets::ReferencedSecret;
 pub use super::role::Role;
+use crate::logic::backups::NoCatalog;
 use crate::logic::{EtcdObject, Progress, TaskRow};
 
 /// Every input that takes a request keeps its error, so that no failure looks like a passed check.
@@ -79,6 +86,38 @@ pub struct DoctorInputs {
     /// Excess access to the backup store, as detected by a sidecar.
     pub access: Lookup<Access>,
     pub has_several_nodes: Lookup<bool>,
+    /// The listing of the backup store.
+    pub catalog: Result<Catalog, NoCatalog>,
+    /// The referenced Secrets that the spec in effect needs.
+    pub secrets: Vec<ReferencedSecret>,
+    /// The optional checks that RBAC has denied.
+    pub forbidden: Vec<OptionalCheck>,
+}
+
+/// A check that reads objects outside the Etcd's namespace, which the role `edit` does not allow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OptionalCheck {
+    Operator,
+    Nodes,
+}
+
+impl DoctorInputs {
+    /// Replaces the errors of the store queries if no pod is ready. They would suggest a `NetworkPolicy` as the cause.
+    #[must_use]
+    pub fn with_cause_of_failed_queries(mut self) -> Self {
+        const CAUSE: &str = "no sidecar responds, and no pod is ready";
+
+        if !matches!(&self.pods, Lookup::Found(pods) if !pods.iter().any(ready)) {
+            return self;
+        }
+        if let Err(NoCatalog::Unreachable(why)) = &mut self.catalog {
+            CAUSE.clone_into(why);
+            if let Lookup::Unknown(why) = &mut self.access {
+                CAUSE.clone_into(why);
+            }
+        }
+        self
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -134,6 +173,12 @@ pub struct Report {
     /// Sorted by urgency.
     pub findings: Vec<Diagnosis>,
     pub unknown: Vec<Gap>,
+    /// The optional checks that did not run. They do not affect the verdict.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<Gap>,
+    /// The activity during which clients are not served as planned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub planned_outage: Option<String>,
     /// Whether any member could be queried.
     pub members_asked: bool,
     /// The desired number of members; 0 while hibernated.

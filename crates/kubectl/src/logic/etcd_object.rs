@@ -24,7 +24,7 @@ pub struct EtcdObject {
 #[error("{0}")]
 pub struct UnreadableEtcd(String);
 
-#[derive(Debug, Error)]
+#[derive(Clone, Debug, Error)]
 pub enum UnusableSpec {
     #[error("the Etcd cannot be read: {0}")]
     Unreadable(UnreadableEtcd),

@@ -6,7 +6,6 @@ mod page;
 use std::collections::BTreeSet;
 
 use druid_api::Time;
-use druid_backup_core::catalog::Catalog;
 use druid_operator_core::render::client_urls;
 use druid_operator_core::status::{Lookup, reported_versions};
 use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState, Status};
@@ -17,7 +16,7 @@ use kube_core::ResourceExt as _;
 use serde::Serialize;
 
 pub use self::operations::Operation;
-use super::backups::{BackupSummary, NoCatalog};
+use super::backups::BackupSummary;
 use super::doctor::{Diagnosis, DoctorInputs, Gap, Member, OverallHealth, diagnose};
 use super::etcd_object::EtcdObject;
 
@@ -28,6 +27,9 @@ pub struct StatusReport {
     pub name: String,
     pub at: Time,
     pub verdict: OverallHealth,
+    /// The activity during which clients are not served as planned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub planned_outage: Option<String>,
     pub hibernated: bool,
     /// The URL of the client Service, or the URLs of externally managed members.
     pub endpoints: Answered<Vec<String>>,
@@ -45,6 +47,9 @@ pub struct StatusReport {
     pub problems: Vec<Diagnosis>,
     /// The checks of `doctor` that could not run.
     pub unknown: Vec<Gap>,
+    /// The optional checks that did not run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<Gap>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -61,20 +66,17 @@ pub struct MemberStatus {
 }
 
 impl StatusReport {
-    pub fn new(
-        observed: &DoctorInputs,
-        catalog: &Result<Catalog, NoCatalog>,
-        now: Timestamp,
-    ) -> Self {
+    pub fn new(observed: &DoctorInputs, now: Timestamp) -> Self {
         let etcd = &observed.etcd;
         let report = diagnose(observed, now);
-        let backups = BackupSummary::new(etcd, &observed.leases, catalog);
+        let backups = BackupSummary::new(etcd, &observed.leases, &observed.catalog);
         let hibernated = etcd
             .applied()
             .is_ok_and(|applied| applied.spec.replicas == 0);
 
         Self {
-            verdict: verdict(report.verdict, catalog),
+            verdict: report.verdict,
+            planned_outage: report.planned_outage.clone(),
             hibernated,
             endpoints: endpoints(etcd),
             versions: versions(etcd, &report.members),
@@ -97,6 +99,7 @@ impl StatusReport {
                 .filter(|finding| finding.severity != Severity::Note)
                 .collect(),
             unknown: report.unknown,
+            skipped: report.skipped,
         }
     }
 }
@@ -111,17 +114,6 @@ impl MemberStatus {
             lag: from_response(observed, &member, lag),
             member,
         }
-    }
-}
-
-/// `doctor` does not list the store, so the catalog can worsen its verdict.
-fn verdict(doctor: OverallHealth, catalog: &Result<Catalog, NoCatalog>) -> OverallHealth {
-    match catalog {
-        Ok(catalog) if catalog.blocker.is_some() => OverallHealth::Action,
-        Err(NoCatalog::QueryFailed(_)) if doctor == OverallHealth::Healthy => {
-            OverallHealth::Unknown
-        }
-        Ok(_) | Err(_) => doctor,
     }
 }
 

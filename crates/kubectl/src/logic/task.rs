@@ -7,6 +7,7 @@ use druid_api::{
     TaskSnapshot,
 };
 use druid_operator_core::ops_task::State;
+use druid_operator_core::status::operation::error_cause;
 use druid_util::lines::{Line, Lines};
 
 use super::colour::Colours;
@@ -73,7 +74,7 @@ impl TaskSummary {
             Some(State::Failed | State::Rejected) => {
                 let errors = status.last_errors.as_deref().unwrap_or_default();
                 if let Some(last) = errors.last() {
-                    let _ = write!(line, ": {}", last.description);
+                    let _ = write!(line, " ({}): {}", last.code, error_cause(&last.description));
                 }
                 Self::Ended(Line::new(line))
             }
@@ -107,7 +108,7 @@ fn restored(restore: &RestoreResult, result: &TaskResult) -> Lines {
         ("restored revision", Some(restore.revision.to_string())),
         ("from timeline", Some(restore.timeline.clone())),
         ("last restored write", restore.last_write.clone()),
-        ("first dropped write", restore.next_write.clone()),
+        dropped(restore),
         (
             "new revision",
             result.recovered_revision.map(|it| it.to_string()),
@@ -120,6 +121,17 @@ fn restored(restore: &RestoreResult, result: &TaskResult) -> Lines {
     };
     let warning = restore.warning.clone().map(|it| ("warning", Some(it)));
     all.into_iter().chain(warning).map(line).collect()
+}
+
+/// A restore to the end of another timeline, such as an undo, drops the writes of the timeline that it leaves.
+fn dropped(restore: &RestoreResult) -> (&'static str, Option<String>) {
+    match (&restore.previous_timeline, restore.previous_revision) {
+        (Some(timeline), Some(revision)) if *timeline != restore.timeline => {
+            let range = format!("timeline {timeline}, up to revision {revision}");
+            ("abandoned", Some(range))
+        }
+        _ => ("first dropped write", restore.next_write.clone()),
+    }
 }
 
 fn defragmented(members: &[TaskMember]) -> Lines {

@@ -1,6 +1,7 @@
 //! Tests the report of `kubectl druid doctor` for each cluster state. `UPDATE_EXPECT=1` rewrites the golden files.
 #![allow(clippy::unwrap_used, reason = "a test that cannot read fails")]
 
+mod availability;
 mod corruption;
 mod network;
 mod overview;
@@ -8,6 +9,7 @@ mod overview;
 use std::collections::BTreeMap;
 
 use druid_backup_core::access::Access;
+use druid_backup_core::catalog::{Catalog, Detail};
 use druid_kubectl::logic::doctor::{
     Certificate, DoctorInputs, Finding, OverallHealth, Report, diagnose,
 };
@@ -118,6 +120,7 @@ fn crashing(at: usize) -> Value {
 
 fn unscheduled(at: usize) -> Value {
     let mut pod = pod(at);
+    pod["metadata"]["creationTimestamp"] = json!(ago(600));
     pod["status"] = json!({ "phase": "Pending", "conditions": [{
         "type": "PodScheduled", "status": "False",
         "message": "0/3 nodes are available: 1 had volume node affinity conflict",
@@ -134,7 +137,14 @@ fn lease(name: &str, holder: &str, seconds: i64) -> Value {
 }
 
 fn leases(seconds: [i64; 3], backup: i64) -> Value {
-    let member = |at: usize| lease(&format!("main-{at}"), "1:1:Member", seconds[at]);
+    let member = |at: usize| {
+        let role = if at == 0 { "Leader" } else { "Member" };
+        lease(
+            &format!("main-{at}"),
+            &format!("{}:1:{role}", at + 1),
+            seconds[at],
+        )
+    };
     json!([
         member(0),
         member(1),
@@ -204,6 +214,9 @@ fn healthy() -> DoctorInputs {
         missing_name: Lookup::Missing,
         state_error: None,
         unreadable_tasks: BTreeMap::new(),
+        catalog: Ok(overview::intact()),
+        secrets: Vec::new(),
+        forbidden: Vec::new(),
     }
 }
 
@@ -477,11 +490,11 @@ fn no_replacement_is_advised_for_a_member_that_joins_after_a_restore() {
     let restore = json!({ "restore": { "revision": 5 } });
 
     let running = first_finding_with_task(seen.clone(), &restore, "InProgress");
-    assert!(running.contains("MemberDown"), "{running}");
+    assert!(running.contains("OperationInProgress"), "{running}");
     assert!(!running.contains("druid replace"), "{running}");
 
     let finished = first_finding_with_task(seen, &restore, "Succeeded");
-    assert!(finished.contains("druid replace"), "{finished}");
+    assert!(finished.contains("MemberDown"), "{finished}");
 }
 
 #[test]
@@ -636,7 +649,7 @@ fn forbidden_inputs_are_unknown_and_never_healthy() {
 #[test]
 fn stale_status_is_not_trusted() {
     let mut seen = healthy();
-    seen.leases = found(leases([600, 600, 3], 41));
+    seen.leases = found(leases([100, 100, 3], 41));
     let report = diagnose(&seen, now());
     assert_eq!(report.verdict, OverallHealth::Unknown);
     assert!(matches!(&report.cluster.quorum, Answered::Unknown(why) if why.contains("1 of 3")));
@@ -644,8 +657,10 @@ fn stale_status_is_not_trusted() {
     seen.leases = found(leases([3, 3, 3], 901));
     let report = diagnose(&seen, now());
     assert_eq!(codes(&report), ["BackupOld"]);
-    assert_eq!(report.findings[0].known_from, "Lease main-delta-snap");
+    assert_eq!(report.findings[0].known_from, "the snapshot Leases");
     seen.leases = found(leases([3, 3, 3], 899));
+    assert_eq!(diagnose(&seen, now()).verdict, OverallHealth::Unknown);
+    seen.leases = found(leases([3, 3, 3], 599));
     assert_eq!(diagnose(&seen, now()).verdict, OverallHealth::Healthy);
 }
 
@@ -735,7 +750,7 @@ fn member_down_is_reported_with_quorum() {
     let mut seen = healthy();
     seen.pods = found(json!([pod(0), crashing(1), pod(2)]));
     let report = diagnose(&seen, now());
-    assert_eq!(codes(&report), ["PodNotReady"]);
+    assert_eq!(codes(&report), ["MemberDown"]);
     assert!(report.findings[0].what.contains("12 restarts"));
 }
 
@@ -743,19 +758,22 @@ fn member_down_is_reported_with_quorum() {
 fn one_unready_pod_is_expected_during_a_defragmentation() {
     let unready = |ordinal| {
         let mut pod = pod(ordinal);
-        pod["status"]["conditions"] = json!([{ "type": "Ready", "status": "False" }]);
+        pod["status"] = json!({ "startTime": ago(900), "conditions": [
+            { "type": "Ready", "status": "False", "lastTransitionTime": ago(2) },
+        ] });
         pod
     };
-    for (task_state, last_pod, warnings) in [
-        ("InProgress", pod(2), 0),
-        ("InProgress", unready(2), 2),
-        ("Succeeded", pod(2), 1),
+    for (task_state, last_pod, expected) in [
+        ("InProgress", pod(2), vec!["OperationInProgress"]),
+        ("InProgress", unready(2), vec!["PodNotReady"; 2]),
+        ("Succeeded", pod(2), vec!["PodNotReady"]),
     ] {
         let mut seen = healthy();
+        seen.live = Some(live());
         seen.pods = found(json!([pod(0), unready(1), last_pod]));
         seen.tasks = found(json!([task("d", 5, &defrag(), &state(task_state, ""))]));
         let report = diagnose(&seen, now());
-        assert_eq!(codes(&report), vec!["PodNotReady"; warnings]);
+        assert_eq!(codes(&report), expected);
     }
 }
 
@@ -880,7 +898,7 @@ fn recovery(state_word: &str) -> Lookup<Vec<druid_api::EtcdOpsTask>> {
 fn leftover_recovery_instruction_has_a_remedy() {
     let take_away = "kubectl annotate lease main-1 druid.gardener.cloud/recovery- \
                      druid.gardener.cloud/recovery-report- -n shoot";
-    let delete = "kubectl delete eot main-recover-x -n shoot";
+    let delete = "kubectl delete etcdopstask main-recover-x -n shoot";
     let recover = "kubectl druid recover main -n shoot --confirm --wait";
     let follow = "kubectl druid tasks main -n shoot -w";
     let gone = || found(json!([]));
@@ -1110,14 +1128,14 @@ fn excess_store_access_is_reported_only_if_known() {
 }
 
 #[test]
-fn member_being_upgraded_is_not_a_finding() {
+fn member_being_upgraded_is_only_a_note() {
     let mut object = etcd();
-    object["status"]["members"][1]["status"] = json!("NotReady");
+    object["status"]["members"][1]["reason"] = json!("NotAnswering");
     let replacing = json!({ "name": "main-1", "version": "3.5.27", "phase": "Replacing" });
     object["status"]["upgrade"] = json!({ "phase": "Rolling", "members": [replacing] });
     let mut seen = healthy();
     seen.etcd = EtcdObject::from(object.clone());
-    assert_eq!(codes(&diagnose(&seen, now())), [""; 0]);
+    assert_eq!(codes(&diagnose(&seen, now())), ["OperationInProgress"]);
     object["status"]["upgrade"]["members"][0]["phase"] = json!("Replaced");
     seen.etcd = EtcdObject::from(object);
     assert_eq!(codes(&diagnose(&seen, now())), ["MemberDown"]);
@@ -1136,7 +1154,7 @@ fn member_that_has_been_restarting_for_five_minutes_is_down() {
             "current": current,
         });
         let mut object = etcd();
-        object["status"]["members"][1]["status"] = json!("NotReady");
+        object["status"]["members"][1]["reason"] = json!("NotAnswering");
         object["status"]["upgrade"] =
             json!({ "phase": "Preflight", "members": [replacing], "record": record });
 
@@ -1145,7 +1163,9 @@ fn member_that_has_been_restarting_for_five_minutes_is_down() {
         diagnose(&seen, now())
     };
 
-    assert_eq!(codes(&diagnose_after(299)), [""; 0]);
+    let note = diagnose_after(299).findings.remove(0);
+    assert_eq!(note.code, "OperationInProgress");
+    assert!(note.what.contains("(for 4m"), "{}", note.what);
     assert_eq!(codes(&diagnose_after(301)), ["MemberDown"]);
 }
 
@@ -1202,30 +1222,33 @@ fn failed_maintenance_is_retried_with_the_same_operation() {
 }
 
 #[test]
-fn a_dead_member_that_blocks_a_join_is_to_be_replaced() {
-    let replace = "kubectl druid replace main main-1 -n shoot --wait";
-    let of = |live: &ClusterState| {
-        diagnose(
-            &DoctorInputs {
-                live: Some(live.clone()),
-                ..healthy()
-            },
-            now(),
-        )
-    };
+fn member_that_blocks_a_join_is_to_be_replaced_only_if_its_node_is_lost() {
     let mut live = live();
     live.members
         .insert(name(1), Answer::Silent("timed out".to_owned()));
-    assert_eq!(codes(&of(&live)), ["MemberDown"]);
-    assert_eq!(commands(&of(&live)).last(), Some(&replace));
     if let Answered::Known(listed) = &mut live.membership {
         listed.pop();
     }
-    let report = of(&live);
-    assert_eq!(
-        (codes(&report)[0], commands(&report)[0]),
-        ("JoinBlocked", replace)
-    );
+
+    for (blocker, last_step) in [
+        (pod(1), "kubectl delete pod main-1 -n shoot"),
+        (
+            unscheduled(1),
+            "kubectl druid replace main main-1 -n shoot --wait",
+        ),
+    ] {
+        let seen = DoctorInputs {
+            live: Some(live.clone()),
+            pods: found(json!([pod(0), blocker, pod(2)])),
+            ..healthy()
+        };
+        let first = diagnose(&seen, now()).findings.remove(0);
+        assert_eq!(first.code, "JoinBlocked");
+        assert_eq!(
+            first.remedy.last().unwrap().command.as_deref(),
+            Some(last_step)
+        );
+    }
 }
 
 #[test]
@@ -1236,7 +1259,7 @@ fn the_operator_is_down_if_every_leader_election_lease_is_stale() {
         ([9000, 301], true),
     ] {
         let leases = ages.map(|age| {
-            let mut lease = lease("druid-leader-election", "", age);
+            let mut lease = lease("druid-leader-election", "druid", age);
             lease["metadata"]["namespace"] = json!(format!("ns-{age}"));
             serde_json::from_value(lease).unwrap()
         });
@@ -1496,10 +1519,12 @@ fn a_cluster_without_a_ready_pod_requires_action_before_the_operator_reports_it(
     let mut object = etcd();
     object["status"]["conditions"] =
         json!([condition("Ready", "Unknown", "NoMembersInStatus", "")]);
+    object["status"]["conditions"][0]["lastTransitionTime"] = json!(ago(30));
     object["status"]["members"] = Value::Null;
     let mut seen = healthy();
     seen.etcd = EtcdObject::from(object);
     seen.pods = found(json!([unscheduled(0), unscheduled(1), unscheduled(2)]));
+    seen.leases = found(json!([]));
     assert!(codes(&diagnose(&seen, now())).contains(&"NoPodReady"));
 }
 

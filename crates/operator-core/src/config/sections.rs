@@ -16,10 +16,10 @@ use super::{
 };
 use crate::election::{DEFAULT_LEASE, Terms};
 use crate::gates::{Gates, is_foreign};
+use crate::leases::Thresholds;
 use crate::reader::{ConfigWarning, FieldProblem, Notes, Section};
 use crate::render::{AllowedPeers, NetworkPolicies, compare};
 use crate::rollout::Policy;
-use crate::status::Thresholds;
 
 const fn seconds(seconds: i64) -> SignedDuration {
     SignedDuration::from_secs(seconds)

@@ -53,27 +53,13 @@ pub fn process(pod: Option<&Pod>, member_template: MemberTemplate, max_exits: u3
         return Process::Absent;
     };
     let incarnation = incarnation(pod);
-    let status = pod.status.as_ref();
-    let all = [
-        status.and_then(|it| it.container_statuses.as_ref()),
-        status.and_then(|it| it.init_container_statuses.as_ref()),
-    ];
-    // Check etcd first, because its error is the most useful one.
-    let mut containers: Vec<_> = all.into_iter().flatten().flatten().collect();
-    containers.sort_by_key(|it| it.name != ETCD);
-    let patched = Patched::of(pod);
-    let failed = containers
-        .into_iter()
-        .find_map(|it| failed(it, &patched, max_exits));
-    match failed {
-        Some((exits, last_words)) if pod.metadata.deletion_timestamp.is_none() => {
-            Process::Failing {
-                incarnation,
-                member_template,
-                exits,
-                last_words,
-            }
-        }
+    match container_failure(pod, max_exits) {
+        Some(failure) if pod.metadata.deletion_timestamp.is_none() => Process::Failing {
+            incarnation,
+            member_template,
+            exits: failure.exits,
+            last_words: failure.description,
+        },
         Some(_) | None => match start_blocker(pod) {
             Some(why) => Process::NotStarted {
                 incarnation,
@@ -86,6 +72,38 @@ pub fn process(pod: Option<&Pod>, member_template: MemberTemplate, max_exits: u3
             },
         },
     }
+}
+
+/// A container that has exited, or cannot be created.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ContainerFailure {
+    pub container: String,
+    pub exits: u32,
+    /// As kubectl shows them, including those before an in-place restart.
+    pub restarts: i32,
+    /// Starts with the name of the container.
+    pub description: String,
+}
+
+/// Returns the failure that explains most. An error that does not resolve by itself counts as `max_exits`.
+pub fn container_failure(pod: &Pod, max_exits: u32) -> Option<ContainerFailure> {
+    let status = pod.status.as_ref()?;
+    let all = [&status.container_statuses, &status.init_container_statuses];
+
+    // Check etcd first, because its error is the most useful one.
+    let mut containers: Vec<_> = all.into_iter().flatten().flatten().collect();
+    containers.sort_by_key(|container| container.name != ETCD);
+
+    let patched = Patched::of(pod);
+    containers.into_iter().find_map(|container| {
+        let (exits, description) = failed(container, &patched, max_exits)?;
+        Some(ContainerFailure {
+            container: container.name.clone(),
+            exits,
+            restarts: container.restart_count,
+            description,
+        })
+    })
 }
 
 /// Returns why etcd has not started with its current image. Returns `None` if it has, or if the pod is terminating.
@@ -195,7 +213,8 @@ fn failed(container: &ContainerStatus, patched: &Patched, max_exits: u32) -> Opt
         }
         if reason == CRASH_LOOP && counts {
             let last = container.last_state.as_ref().and_then(termination);
-            let last = last.map_or_else(|| message.to_owned(), |(_, words)| words);
+            let of_kubelet = if message.is_empty() { reason } else { message };
+            let last = last.map_or_else(|| of_kubelet.to_owned(), |(_, words)| words);
             return Some((restarts.max(1), format!("{name}: {last}")));
         }
         return None;

@@ -7,12 +7,13 @@
 
 use druid_sidecar_core::relay;
 use druid_upgrade::etcd::member_template::MemberTemplate;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{Process, ready};
-use crate::leases::renew_time;
+use crate::assessment::Timing;
+use crate::leases::{Freshness, LeaseClocks, MemberLease, Role, Thresholds, renew_time};
 
 /// One member, as the API server shows it.
 #[derive(Clone, Debug)]
@@ -22,6 +23,13 @@ pub struct MemberObjects<'a> {
     /// The state of the pod's containers, and the template that the pod was created from.
     pub process: Process,
     pub lease: Option<&'a Lease>,
+}
+
+/// How the age of a Lease is judged.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseAges<'a> {
+    pub clocks: &'a LeaseClocks,
+    pub thresholds: Thresholds,
 }
 
 /// The next step of the update.
@@ -36,11 +44,11 @@ pub enum ReadinessStep<'a> {
 }
 
 /// Decides the next step, or returns `None` if this update does not apply: every sidecar can relay, or a pod has
-/// another etcd version than `template`. A Lease counts as current for `lease_age` after its renewal.
+/// another etcd version than `template`.
 pub fn readiness_step<'a>(
     members: &[MemberObjects<'a>],
     template: &MemberTemplate,
-    lease_age: SignedDuration,
+    ages: LeaseAges<'_>,
     now: Timestamp,
 ) -> Option<ReadinessStep<'a>> {
     let changes_version = |it: &MemberObjects<'_>| {
@@ -60,7 +68,7 @@ pub fn readiness_step<'a>(
     }
     let unhealthy = members
         .iter()
-        .filter_map(|it| Some((it, it.problem(lease_age, now)?)));
+        .filter_map(|it| Some((it, it.problem(ages, now)?)));
     let unhealthy: Vec<_> = unhealthy.collect();
     let next = match unhealthy.as_slice() {
         [] if members.iter().any(MemberObjects::leads) => outdated().min_by_key(|it| it.leads()),
@@ -93,9 +101,14 @@ impl MemberObjects<'_> {
     }
 
     fn leads(&self) -> bool {
-        let spec = self.lease.and_then(|it| it.spec.as_ref());
-        let holder = spec.and_then(|it| it.holder_identity.as_ref());
-        holder.is_some_and(|it| it.ends_with(":Leader"))
+        let lease = self
+            .lease
+            .map(|lease| MemberLease::parse(lease, &LeaseClocks::default()));
+        lease.is_some_and(|lease| {
+            lease
+                .identity()
+                .is_ok_and(|holder| holder.role == Some(Role::Leader))
+        })
     }
 
     fn is_down(&self) -> bool {
@@ -104,13 +117,16 @@ impl MemberObjects<'_> {
 
     /// Returns why the member does not count towards the quorum. A Lease outlives its pod, so only a renewal after the
     /// pod's creation counts.
-    fn problem(&self, lease_age: SignedDuration, now: Timestamp) -> Option<&'static str> {
+    fn problem(&self, ages: LeaseAges<'_>, now: Timestamp) -> Option<&'static str> {
         let Some(pod) = self.pod.filter(|it| ready(it)) else {
             return Some("its pod is not ready");
         };
         let created = pod.metadata.creation_timestamp.as_ref().map(|it| it.0);
-        let renewed = self.renewed().filter(|it| Some(*it) > created);
-        let is_current = renewed.is_some_and(|it| now.duration_since(it) <= lease_age);
+        let is_current = self.lease.is_some_and(|lease| {
+            let lease = MemberLease::parse(lease, ages.clocks);
+            let freshness = lease.freshness(ages.thresholds, &mut Timing::at(now));
+            lease.renewed > created && freshness == Some(Freshness::Current)
+        });
         (!is_current).then_some("its sidecar has not renewed the member Lease")
     }
 }

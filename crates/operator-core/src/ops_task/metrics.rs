@@ -15,6 +15,7 @@ const MAX_SERIES: usize = 10_000;
 const DURATION: &str = "etcddruid_operator_task_duration_seconds";
 const PRESENT: &str = "etcddruid_operator_tasks";
 const WAITING: &str = "etcddruid_operator_task_waiting_since_timestamp_seconds";
+const UNRESOLVED: &str = "etcddruid_operator_task_unresolved_failures";
 /// The `state` label of a task that was deleted before it finished.
 const CANCELLED: &str = "Cancelled";
 
@@ -79,10 +80,58 @@ impl fmt::Display for TaskMetrics {
 /// The number of existing tasks, with the timestamp of the oldest unfinished task: its creation time if it is pending,
 /// and its start time if it is in progress.
 #[derive(Debug)]
-pub struct PresentTasks(BTreeMap<Labels, (u64, Option<Timestamp>)>);
+pub struct PresentTasks {
+    by_state: BTreeMap<Labels, (u64, Option<Timestamp>)>,
+    /// The number of failed tasks after which no task of the same type has succeeded.
+    unresolved: BTreeMap<Labels, u64>,
+}
+
+/// Returns the failed tasks, except those whose work a later task has done.
+pub fn unresolved_failures(tasks: &[Task]) -> impl Iterator<Item = &Task> {
+    let ended = |task: &Task| match task.stage {
+        Stage::Finished { state, .. } => Some(state),
+        Stage::Waiting | Stage::InProgress { .. } | Stage::Unreadable => None,
+    };
+    let work = |task: &Task| Labels::of(task, "");
+
+    let mut last_success = BTreeMap::new();
+    for task in tasks
+        .iter()
+        .filter(|task| ended(task) == Some(State::Succeeded))
+    {
+        let latest = last_success.entry(work(task)).or_insert(task.created);
+        *latest = task.created.max(*latest);
+    }
+
+    tasks.iter().filter(move |task| {
+        let has_failed = matches!(ended(task), Some(State::Failed | State::Rejected));
+        has_failed
+            && last_success
+                .get(&work(task))
+                .is_none_or(|at| *at <= task.created)
+    })
+}
 
 impl FromIterator<Task> for PresentTasks {
     fn from_iter<I: IntoIterator<Item = Task>>(tasks: I) -> Self {
+        let tasks: Vec<Task> = tasks.into_iter().collect();
+
+        let mut unresolved: BTreeMap<Labels, u64> = BTreeMap::new();
+        let failed = unresolved_failures(&tasks).filter(|task| {
+            matches!(
+                task.stage,
+                Stage::Finished {
+                    state: State::Failed,
+                    ..
+                }
+            )
+        });
+        for task in failed.take(MAX_SERIES) {
+            *unresolved
+                .entry(Labels::of(task, State::Failed.word()))
+                .or_default() += 1;
+        }
+
         let mut present: BTreeMap<Labels, (u64, Option<Timestamp>)> = BTreeMap::new();
         for task in tasks {
             let (state, since) = match task.stage {
@@ -99,7 +148,10 @@ impl FromIterator<Task> for PresentTasks {
             *count += 1;
             *oldest = [*oldest, since].into_iter().flatten().min();
         }
-        Self(present)
+        Self {
+            by_state: present,
+            unresolved,
+        }
     }
 }
 
@@ -107,14 +159,18 @@ impl FromIterator<Task> for PresentTasks {
 impl fmt::Display for PresentTasks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut metrics = Exposition::new(f);
-        for (labels, (count, _)) in &self.0 {
+        for (labels, (count, _)) in &self.by_state {
             let help = "Number of existing tasks, by state.";
             metrics.gauge(PRESENT, help, labels, count)?;
         }
-        for (labels, (_, since)) in &self.0 {
+        for (labels, (_, since)) in &self.by_state {
             let Some(since) = since else { continue };
             let help = "Unix time at which the oldest unfinished task was created (Pending) or started (InProgress).";
             metrics.gauge(WAITING, help, labels, since.as_second())?;
+        }
+        for (labels, count) in &self.unresolved {
+            let help = "Number of failed tasks after which no task of the same type has succeeded.";
+            metrics.gauge(UNRESOLVED, help, labels, count)?;
         }
         Ok(())
     }

@@ -180,6 +180,12 @@ fn config_is_parsed_or_rejected() {
     let mut nobody = full();
     nobody["spec"]["etcdName"] = json!("");
     assert_eq!(parsed(&nobody).wanted, Err(Unsupported::NoEtcd));
+
+    let mut elsewhere = nobody.clone();
+    elsewhere["spec"]["etcdName"] = json!("../../other/etcds/main");
+    let task = parsed(&elsewhere);
+    assert!(matches!(task.wanted, Err(Unsupported::EtcdName(_))));
+    assert_eq!(task.etcd, None);
 }
 
 #[test]
@@ -1043,6 +1049,10 @@ fn existing_and_cancelled_tasks_are_counted() {
         format!("etcddruid_operator_tasks{} 1", labels("Pending")),
         format!("etcddruid_operator_tasks{} 1", labels("Failed")),
         format!(
+            "etcddruid_operator_task_unresolved_failures{} 1",
+            labels("Failed")
+        ),
+        format!(
             "{since}{} {}",
             labels("InProgress"),
             at("2026-11-24T10:20:00Z").as_second()
@@ -1052,7 +1062,7 @@ fn existing_and_cancelled_tasks_are_counted() {
         assert!(text.lines().any(|it| it == line), "{line}\n{text}");
     }
     assert!(!text.contains(&format!("{since}{}", labels("Failed"))));
-    assert_eq!(text.matches("# TYPE").count(), 4, "{text}");
+    assert_eq!(text.matches("# TYPE").count(), 5, "{text}");
 }
 
 /// Returns the error with which a running task ends, if it does. `waiting` is the config of a queued task, with

@@ -21,6 +21,13 @@ pub struct SecretReference {
     pub name: String,
 }
 
+impl SecretReference {
+    /// Returns whether the Etcd's backups cannot be decrypted without this Secret.
+    pub fn holds_backup_key(&self) -> bool {
+        self.field == encryption::OWN_SECRET
+    }
+}
+
 /// Returns all references in field order. Each referenced Secret gets a finalizer.
 pub fn secret_references(etcd: &api::Etcd) -> Vec<SecretReference> {
     let spec = etcd.expanded_spec();

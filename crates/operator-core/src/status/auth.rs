@@ -4,13 +4,13 @@ use druid_api::conditions::{Finding, Kind, Truth, find, merge};
 use druid_api::{EtcdStatus, ManagedSecret};
 use druid_sidecar_core::auth::{AuthProgress, AuthReport, OWN_USER};
 use druid_upgrade::etcd::member::MemberName;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use super::StatusInputs;
-use super::quorum::has_no_endpoint;
 use crate::render::Spec;
 
 const KIND: Kind = Kind::AuthenticationReady;
+const FIRST_REPORT_TIME: SignedDuration = SignedDuration::from_secs(30);
 const DENIED: &str = "AccessDenied";
 const PENDING: &str = "AuthenticationPending";
 const DISABLED: &str = "AuthenticationDisabled";
@@ -24,10 +24,11 @@ pub fn note(
     now: Timestamp,
 ) {
     // The report of a stopped member may be outdated.
-    let is_any_ready = inputs.pods.values().any(|it| it.containers_ready);
+    let is_any_ready = inputs.pods.values().any(|it| it.is_ready);
     let running = inputs
         .expected()
-        .filter(|(_, pod)| !is_any_ready || inputs.containers_ready(pod));
+        .filter(|(_, pod)| !is_any_ready || inputs.is_pod_ready(pod))
+        .filter(|(member, pod)| !is_first_report_pending(inputs, member, pod, now));
     let reports: Vec<_> = running
         .map(|(name, _)| {
             (
@@ -46,30 +47,28 @@ pub fn note(
     merge(status, &[KIND], found.into_iter().collect(), now);
 }
 
-/// Keeps the Etcd from being ready while its members stay out of the client Service until authentication is enabled.
-pub(super) fn withhold_readiness(inputs: &StatusInputs, found: &mut [Finding]) {
-    let mut reports = inputs
-        .leases
-        .values()
-        .filter_map(|lease| lease.auth.as_ref());
-    let is_enabled = reports.any(|report| {
-        report.desired == Some(true)
-            && matches!(
-                report.progress,
-                AuthProgress::Applied | AuthProgress::Denied
-            )
-    });
-    if !inputs.requires_authentication || is_enabled || !has_no_endpoint(inputs) {
-        return;
-    }
+/// Returns whether a member has just joined a cluster whose authentication is set up, and has had no time to confirm that.
+/// The members of a new cluster become ready one after another, and each would otherwise make the condition unknown again.
+fn is_first_report_pending(
+    inputs: &StatusInputs,
+    member: &MemberName,
+    pod: &str,
+    now: Timestamp,
+) -> bool {
+    let is_set_up = find(&inputs.previous, KIND).is_some_and(|it| it.status == Truth::True.word());
 
-    let message = "The members stay out of the client Service until authentication is enabled";
-    for finding in found {
-        let is_readiness = [Kind::Ready, Kind::AllMembersReady].contains(&finding.kind);
-        if is_readiness && finding.status == Truth::True.word() {
-            *finding = Finding::new(finding.kind, Truth::Unknown, PENDING, message);
-        }
-    }
+    let report = inputs
+        .leases
+        .get(member)
+        .and_then(|lease| lease.auth.as_ref());
+    let is_pending = report.is_none_or(|report| report.progress == AuthProgress::Pending);
+
+    let ready_since = inputs
+        .pods
+        .get(pod)
+        .and_then(|pod| pod.readiness_changed_at);
+    let is_new = ready_since.is_some_and(|at| now.duration_since(at) < FIRST_REPORT_TIME);
+    is_set_up && is_pending && is_new
 }
 
 /// Returns whether `spec.auth` has been applied, and authentication is not known to be disabled.

@@ -4,21 +4,22 @@ use std::collections::BTreeSet;
 
 use druid_api::conditions::{Finding, Kind, Truth};
 
-use super::identity::Identity;
 use super::inputs::StatusInputs;
-use super::members::{Member, State};
+use crate::assessment::{Member, MemberState};
+use crate::leases::Identity;
 
-/// Computes the condition `ClusterIDMismatch`, ignoring members whose state is unknown.
+/// Computes the condition `ClusterIDMismatch`.
 pub(super) fn mismatch(inputs: &StatusInputs, members: &[Member]) -> Finding {
     let found = |truth, reason, message: &str| {
         Finding::new(Kind::ClusterIdMismatch, truth, reason, message)
     };
     let mut clusters = BTreeSet::new();
-    for (name, lease) in inputs
-        .expected()
-        .filter_map(|(name, _)| inputs.leases.get_key_value(&name))
-    {
-        let identity = match Identity::of(lease) {
+    for member in members {
+        let name = &member.name;
+        let Some(lease) = inputs.leases.get(name) else {
+            continue;
+        };
+        let identity = match lease.identity() {
             Ok(identity) => identity,
             Err(error) => {
                 let message = format!("Unable to parse Lease {name} holder identity: {error}");
@@ -26,10 +27,7 @@ pub(super) fn mismatch(inputs: &StatusInputs, members: &[Member]) -> Finding {
                 return found(Truth::Unknown, reason, &message);
             }
         };
-        let known = members
-            .iter()
-            .any(|it| it.name == *name && it.why.state() != State::Unknown);
-        if known {
+        if is_running_as(inputs, member, identity) {
             clusters.extend(identity.cluster);
         }
     }
@@ -50,4 +48,20 @@ pub(super) fn mismatch(inputs: &StatusInputs, members: &[Member]) -> Finding {
             "Multiple cluster IDs detected among ETCD members",
         ),
     }
+}
+
+/// Returns whether a Lease describes a running member. After a restore or a recovery, the Leases of the other members
+/// name the previous cluster until those members have joined.
+fn is_running_as(inputs: &StatusInputs, member: &Member, identity: Identity<'_>) -> bool {
+    // Without a survey, only the Leases decide.
+    if inputs.live.is_none() {
+        return member.reason.state() != MemberState::Unknown;
+    }
+    if member.responds {
+        return member.id.as_deref() == Some(identity.id);
+    }
+
+    // A second cluster that the operator cannot reach still passes its readiness probe.
+    let pod = inputs.pods.get(&member.pod);
+    pod.is_some_and(|pod| pod.is_ready || pod.is_etcd_ready)
 }

@@ -7,10 +7,9 @@ use druid_backup_core::timeline::{Conflict, Reason, TimelineStatus};
 use druid_util::duration::later;
 use jiff::SignedDuration;
 
-use super::identity::Role;
 use super::inputs::StatusInputs;
-use super::members::{Member, State};
-use super::timing::Timing;
+use crate::assessment::{Member, Timing};
+use crate::leases::Role;
 
 const KIND: Kind = Kind::BackupHistoryConsistent;
 /// The reason that reports a past event. All others report a present conflict.
@@ -50,7 +49,7 @@ pub(super) fn leader_standing<'a>(
 ) -> Option<&'a TimelineStatus> {
     let leaders = members
         .iter()
-        .filter(|it| it.role == Some(Role::Leader) && it.why.state() == State::Ready);
+        .filter(|it| it.role == Some(Role::Leader) && it.is_ready());
     let reports = leaders.filter_map(|it| {
         let lease = inputs.leases.get(&it.name)?;
         Some((lease.standing.as_ref()?, lease.renewed))

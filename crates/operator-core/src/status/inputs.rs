@@ -4,21 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use druid_api::{EtcdStatus, JoinedMember};
-use druid_backup_core::snapshotter::Schedule;
-use druid_backup_core::timeline::TimelineStatus;
 use druid_etcd_format::Revision;
-use druid_sidecar_core::auth::AuthReport;
-use druid_sidecar_core::backup_report::RestoreReport;
-use druid_sidecar_core::corruption::CorruptionReport;
-use druid_sidecar_core::data_loss::LossReport;
 use druid_upgrade::etcd::cluster::ClusterState;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::problem::Diagnostic as _;
-use druid_util::duration::later;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
 use super::scale_in_blocker::ScaleInBlocker;
+use super::scaling::is_scaling_out;
+use crate::assessment::{Backup, Evidence, RunningTask};
+use crate::leases::{MemberLease, Thresholds};
 use crate::pod_blocker::PodBlocker;
+use crate::pods::PodFacts;
 
 /// A scale-in that is in progress or blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,7 +92,7 @@ pub struct StatusInputs {
     /// A StatefulSet that the Etcd does not own counts as missing.
     pub stateful_set: Lookup<StatefulSet>,
     /// The pods of the StatefulSet, by name.
-    pub pods: BTreeMap<String, Pod>,
+    pub pods: BTreeMap<String, PodFacts>,
     /// The pods that are denied or unschedulable, by name.
     pub pod_blockers: BTreeMap<String, PodBlocker>,
     /// The warnings of each unbound PVC. `Missing` is equivalent to an empty map.
@@ -103,6 +100,8 @@ pub struct StatusInputs {
     /// The members' responses by member name, if they were queried.
     pub live: Option<ClusterState>,
     pub thresholds: Thresholds,
+    /// The task that holds the arbiter's grant, if any.
+    pub running_tasks: Vec<RunningTask>,
     /// The stored result of [`super::restore_bump`].
     pub restore_bump: Option<Revision>,
     /// The stored status.
@@ -116,84 +115,6 @@ pub enum Lookup<T> {
     Missing,
     /// The read failed with this error.
     Unknown(String),
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MemberLease {
-    /// `spec.holderIdentity`.
-    pub holder: Option<String>,
-    /// `spec.renewTime`.
-    pub renewed: Option<Timestamp>,
-    /// The sidecar's report on why the member has not started yet.
-    pub start: Option<String>,
-    /// Why the sidecar's snapshots fail.
-    pub backup_failure: Option<String>,
-    /// The sidecar's report on its timeline. It is outdated unless the member is the leader.
-    pub standing: Option<TimelineStatus>,
-    /// The member's last restore.
-    pub restore: Option<RestoreReport>,
-    /// The member's last start without its data.
-    pub loss: Option<LossReport>,
-    /// The last corrupt data that the member has replaced.
-    pub corruption: Option<CorruptionReport>,
-    pub auth: Option<AuthReport>,
-}
-
-/// The Lease that records the latest full snapshot or delta snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SnapshotLease {
-    /// `metadata.creationTimestamp`.
-    pub created: Timestamp,
-    /// `spec.renewTime`: when the newest snapshot was taken.
-    pub renewed: Option<Timestamp>,
-}
-
-/// The backup state of an Etcd.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Backup {
-    pub(super) full: Option<SnapshotLease>,
-    pub(super) delta: Option<SnapshotLease>,
-    pub(super) delta_period: Option<SignedDuration>,
-    /// The deadline of the next full snapshot.
-    pub(super) due: Timestamp,
-}
-
-/// The backup schedule of an Etcd.
-#[derive(Clone, Copy)]
-pub struct BackupPlan<'a> {
-    /// `deltaSnapshotPeriod`. Default: the sidecar's default. Less than a second disables delta snapshots.
-    pub delta_period: Option<SignedDuration>,
-    /// `fullSnapshotSchedule`. Default: every 24 hours.
-    pub schedule: Option<&'a dyn Schedule>,
-    /// `etcdSnapshotTimeout`: how long a full snapshot may take.
-    pub timeout: SignedDuration,
-}
-
-/// The default of the sidecar's `--delta-snapshot-period`.
-const DEFAULT_DELTA_PERIOD: SignedDuration = SignedDuration::from_secs(20);
-
-impl Backup {
-    /// Derives the state from the schedule and the two snapshot Leases.
-    pub fn new(
-        plan: &BackupPlan<'_>,
-        full: Option<SnapshotLease>,
-        delta: Option<SnapshotLease>,
-    ) -> Self {
-        let slot = full.map(|lease| {
-            let last = lease.renewed.unwrap_or(lease.created);
-            match plan.schedule {
-                Some(schedule) => schedule.next_after(last).unwrap_or(Timestamp::MAX),
-                None => later(last, SignedDuration::from_hours(24)),
-            }
-        });
-        let period = plan.delta_period.unwrap_or(DEFAULT_DELTA_PERIOD);
-        Self {
-            full,
-            delta,
-            delta_period: (period >= SignedDuration::from_secs(1)).then_some(period),
-            due: later(slot.unwrap_or(Timestamp::MAX), plan.timeout),
-        }
-    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -221,19 +142,6 @@ impl StatefulSet {
     }
 }
 
-/// A pod of the StatefulSet.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pod {
-    /// The `controller-revision-hash` label.
-    pub revision: Option<String>,
-    /// The `ContainersReady` condition.
-    pub containers_ready: bool,
-    /// Whether the etcd container passes its readiness probe, which requires a quorum, in a pod that is not being deleted.
-    pub is_etcd_ready: bool,
-    /// Whether the pod is bound to a node.
-    pub is_scheduled: bool,
-}
-
 /// A warning Event about a PVC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimWarning {
@@ -242,24 +150,6 @@ pub struct ClaimWarning {
     pub message: String,
     /// The time of the first occurrence.
     pub first: Timestamp,
-}
-
-/// The Lease ages at which a member's state changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Thresholds {
-    /// The time from the last renewal until the member is `Unknown`.
-    pub unknown: SignedDuration,
-    /// The additional time until the member is `NotReady`.
-    pub not_ready: SignedDuration,
-}
-
-impl Default for Thresholds {
-    fn default() -> Self {
-        Self {
-            unknown: SignedDuration::from_mins(1),
-            not_ready: SignedDuration::from_mins(5),
-        }
-    }
 }
 
 impl StatusInputs {
@@ -280,8 +170,32 @@ impl StatusInputs {
         })
     }
 
-    /// Returns whether the containers of a pod are ready.
-    pub(super) fn containers_ready(&self, pod: &str) -> bool {
-        self.pods.get(pod).is_some_and(|pod| pod.containers_ready)
+    pub(super) fn is_pod_ready(&self, pod: &str) -> bool {
+        self.pods.get(pod).is_some_and(|pod| pod.is_ready)
+    }
+
+    pub fn evidence(&self) -> Evidence<'_> {
+        let scale_in = self
+            .scale_in
+            .as_ref()
+            .filter(|scale_in| !scale_in.of_source);
+
+        Evidence {
+            members: self.expected().collect(),
+            requested_members: scale_in.map_or(self.replicas, |scale_in| scale_in.members),
+            is_spec_pending: self.previous.observed_generation != Some(self.generation),
+            is_scaling_out: is_scaling_out(self),
+            requires_authentication: self.requires_authentication,
+            has_other_endpoints: !self.addresses.is_empty() || !self.source.is_empty(),
+            is_surveyed: self.live.is_some(),
+            live: self.live.as_ref(),
+            pods: Some(&self.pods),
+            leases: Some(&self.leases),
+            thresholds: self.thresholds,
+            backup: self.backup.as_ref(),
+            catalog: None,
+            running_tasks: &self.running_tasks,
+            status: &self.previous,
+        }
     }
 }

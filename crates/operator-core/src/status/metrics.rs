@@ -11,7 +11,7 @@ use druid_api::conditions::{Kind, find};
 use druid_util::exposition::{Exposition, escaped};
 use jiff::{SignedDuration, Timestamp};
 
-use super::members::State;
+use crate::assessment::MemberState;
 use crate::upgrade_summary::StatusPhase;
 
 /// The metric values of one Etcd.
@@ -25,6 +25,8 @@ pub struct EtcdSeries {
     /// `status.upgrade.phase`, if there ever was an upgrade.
     phase: Option<String>,
     compared_at: Option<Timestamp>,
+    /// When the member last started without its data.
+    data_lost_at: Option<Timestamp>,
     verification: Option<Box<RestoreTestSeries>>,
 }
 
@@ -58,7 +60,9 @@ impl EtcdSeries {
     pub fn new(status: &EtcdStatus, members: u16) -> Self {
         let runs = members > 0;
         let all = status.members.iter().flatten().filter(|_| runs);
-        let ready = all.filter(|it| it.status == State::Ready.word()).count();
+        let ready = all
+            .filter(|it| it.status == MemberState::Ready.as_str())
+            .count();
         let conditions = Kind::ALL.into_iter().filter(|_| runs).filter_map(|kind| {
             let found = find(status, kind)?;
             Some((kind, found.status.clone()))
@@ -69,6 +73,8 @@ impl EtcdSeries {
             conditions: conditions.collect(),
             phase: status.upgrade.as_ref().and_then(|it| it.phase.clone()),
             compared_at: None,
+            // The message changes with each loss.
+            data_lost_at: find(status, Kind::DataLost).and_then(|it| it.last_update_time.at()),
             verification: None,
         }
     }
@@ -261,6 +267,10 @@ impl Display for EtcdMetrics {
         let name = "druid_etcd_hash_comparison_timestamp_seconds";
         let help = "Time of an Etcd's last conclusive scheduled hash comparison, in Unix seconds.";
         self.write_gauge(metrics, name, help, |it| Some(it.compared_at?.as_second()))?;
+        let name = "druid_etcd_data_loss_timestamp_seconds";
+        let help =
+            "Time at which an Etcd was last reported to have lost its data, in Unix seconds.";
+        self.write_gauge(metrics, name, help, |it| Some(it.data_lost_at?.as_second()))?;
         self.restore_tests(metrics)?;
         self.expiries(metrics)
     }

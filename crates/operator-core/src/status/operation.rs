@@ -105,6 +105,16 @@ pub fn waiting_message(operation: &LastOperation) -> Option<&str> {
     Some(message)
 }
 
+/// Returns the cause in the description of an error, for display. etcd-druid's format precedes it with the operation, the
+/// code and a summary.
+pub fn error_cause(description: &str) -> &str {
+    let is_formatted = description.starts_with("[Operation: ");
+    match description.split_once(", cause: ") {
+        Some((_, cause)) if is_formatted => cause,
+        Some(_) | None => description,
+    }
+}
+
 /// Records that the operation, if it waits, is a rolling update that other work blocks. The code lasts until
 /// [`Operation::apply`] writes a different operation.
 ///

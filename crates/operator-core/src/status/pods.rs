@@ -112,8 +112,8 @@ fn current(inputs: &StatusInputs, set: &StatefulSet, pod: &str) -> u16 {
         .into()
 }
 
-/// Sets the StatefulSet reference and the replica counts in the status.
-pub(super) fn count(inputs: &StatusInputs, status: &mut EtcdStatus) {
+/// Sets the StatefulSet reference and the replica counts in the status. `excused_pods` count as ready for `status.ready`.
+pub(super) fn count(inputs: &StatusInputs, excused_pods: u16, status: &mut EtcdStatus) {
     let counted = |count: u16| (count > 0).then_some(Int32(count.into()));
     let set = match &inputs.stateful_set {
         Lookup::Found(set) => set,
@@ -150,5 +150,7 @@ pub(super) fn count(inputs: &StatusInputs, status: &mut EtcdStatus) {
     status.current_replicas = counted(all_current);
     status.replicas = counted(set.existing);
     status.ready_replicas = counted(set.ready);
-    status.ready = Some(observed(set) && set.ready >= expected && of_expected == expected);
+
+    let are_pods_ready = set.ready.saturating_add(excused_pods) >= expected;
+    status.ready = Some(observed(set) && are_pods_ready && of_expected == expected);
 }

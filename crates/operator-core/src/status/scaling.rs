@@ -5,8 +5,8 @@ use druid_api::conditions::{Finding, Kind, Truth, find};
 use druid_util::duration::later;
 use jiff::{SignedDuration, Timestamp};
 
-use super::timing::Timing;
 use super::{Lookup, StatefulSet, StatusInputs};
+use crate::assessment::Timing;
 
 const SCALING_OUT: &str = "ScalingOut";
 const STALLED: &str = "ScaleOutStalled";

@@ -5,6 +5,10 @@ use druid_api::conditions::{Finding, Kind, Truth, find};
 use druid_upgrade::problem::Diagnostic as _;
 
 use super::StatusInputs;
+use crate::arbiter::Activity;
+
+/// The command that a sidecar recommends if it has found data lost.
+pub const RECOVER_COMMAND: &str = "kubectl druid recover";
 
 const REASON: &str = "NotAllMembersReady";
 /// etcd-druid's message for [`REASON`]. druid appends [`SEPARATOR`] and the start problems.
@@ -42,13 +46,12 @@ fn describe(inputs: &StatusInputs) -> Option<String> {
 /// Completes the command that a sidecar recommends, because a sidecar does not know the name of its Etcd. This depends
 /// only on the name of the command, which is API, and not on the wording around it.
 fn with_recover_arguments(problems: &str, inputs: &StatusInputs) -> String {
-    const COMMAND: &str = "kubectl druid recover";
     let StatusInputs {
         name, namespace, ..
     } = inputs;
     problems.replace(
-        COMMAND,
-        &format!("{COMMAND} {name} -n {namespace} --confirm --wait"),
+        RECOVER_COMMAND,
+        &format!("{RECOVER_COMMAND} {name} -n {namespace} --confirm --wait"),
     )
 }
 
@@ -68,7 +71,12 @@ pub fn start_warning(inputs: &StatusInputs, after: &EtcdStatus) -> Option<String
     let condition = find(after, Kind::AllMembersReady)?;
     let stored = find(&inputs.previous, Kind::AllMembersReady);
     let is_repeated = stored.is_some_and(|stored| stored.message == condition.message);
-    if condition.reason != REASON || is_repeated {
+
+    // Such a task holds the members, and reports its own failures.
+    let mut tasks = inputs.running_tasks.iter();
+    let are_held =
+        tasks.any(|task| matches!(task.activity, Activity::Restore | Activity::Recovery));
+    if condition.reason != REASON || is_repeated || are_held {
         return None;
     }
     describe(inputs)

@@ -9,7 +9,10 @@ use druid_upgrade::etcd::version::{Minor, Version};
 use jiff::{SignedDuration, Timestamp};
 
 use super::*;
+use crate::assessment::{Backup, BackupPlan, SnapshotLease};
 use crate::etcds::scale_in::ScaleInBlocker;
+use crate::leases::{MemberLease, Thresholds};
+use crate::pods::PodFacts;
 
 mod backups;
 mod live;
@@ -27,16 +30,18 @@ fn secs(seconds: i64) -> SignedDuration {
 
 /// Three healthy members, registered at second 0.
 fn inputs() -> StatusInputs {
-    let pod = || Pod {
+    let pod = || PodFacts {
         revision: Some("r1".to_owned()),
-        containers_ready: true,
+        is_ready: true,
         is_etcd_ready: false,
         is_scheduled: true,
+        ..PodFacts::default()
     };
     let lease = |ordinal: i64| MemberLease {
         start: None,
         standing: None,
         backup_failure: None,
+        is_failure_lasting: false,
         restore: None,
         loss: None,
         corruption: None,
@@ -80,6 +85,7 @@ fn inputs() -> StatusInputs {
         live: None,
         thresholds: Thresholds::default(),
         restore_bump: None,
+        running_tasks: Vec::new(),
         previous: EtcdStatus {
             observed_generation: Some(1),
             ..EtcdStatus::default()
@@ -173,7 +179,7 @@ fn a_blocked_start_is_reported_with_its_reason() {
 #[test]
 fn a_lease_expires_in_two_steps_and_the_first_depends_on_the_pod() {
     let mut inputs = inputs();
-    inputs.pods.get_mut("e-1").unwrap().containers_ready = false;
+    inputs.pods.get_mut("e-1").unwrap().is_ready = false;
     inputs.pods.remove("e-2");
     let fresh = ("Ready", "LeaseSucceeded");
     let reported = status(&inputs, at(59));
@@ -550,7 +556,7 @@ fn members_that_deny_access_are_ready_as_long_as_their_pods_are() {
             [(); 3].map(|()| Answer::Silent("user name is empty".to_owned())),
         ));
         for (lease, pod) in inputs.leases.values_mut().zip(inputs.pods.values_mut()) {
-            (lease.auth, pod.containers_ready) = (serde_json::from_str(report).unwrap(), is_ready);
+            (lease.auth, pod.is_ready) = (serde_json::from_str(report).unwrap(), is_ready);
         }
         assert_eq!(
             find(&status(&inputs, at(3600)).status, Kind::Ready)

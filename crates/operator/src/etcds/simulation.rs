@@ -12,6 +12,7 @@ mod connection;
 mod drains;
 mod image_faults;
 mod network;
+mod oracle;
 mod outage;
 mod overlaps;
 mod pod_policies;
@@ -29,8 +30,8 @@ use druid_operator_core::config::EtcdController;
 use druid_operator_core::etcds::Releases;
 use druid_operator_core::gates::Gates;
 use druid_operator_core::images::ImageVector;
+use druid_operator_core::leases::Thresholds;
 use druid_operator_core::rollout::Policy;
-use druid_operator_core::status::Thresholds;
 use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
@@ -831,7 +832,7 @@ impl Simulation {
         for (etcd, _) in ETCDS {
             let set = cluster.server.get("statefulsets", etcd);
             let sleeps = set.is_none_or(|it| it["spec"]["replicas"] == 0);
-            let leads = cluster.leader(etcd).is_some();
+            let leads = cluster.leader(etcd).is_some() && !cluster.endpoints(etcd).is_empty();
             if watch_outage || sleeps {
                 self.quorum.remove(etcd);
                 continue;
@@ -849,13 +850,14 @@ impl Simulation {
                 .into_iter()
                 .flatten()
                 .find(|it| it["type"] == "Ready");
-            if !leads && now.duration_since(since.1) > outage::REPORTED_WITHIN {
+            let has_quorum = cluster.leader(etcd).is_some();
+            if !has_quorum && now.duration_since(since.1) > outage::REPORTED_WITHIN {
                 outage::remedies(object, now)?;
             }
             let ready = ready.map(|it| it["status"] == "True");
             if ready != Some(leads) {
                 return Err(format!(
-                    "{etcd}: quorum {leads}, and told is Ready {ready:?}"
+                    "{etcd}: serving clients is {leads}, but Ready is {ready:?}"
                 ));
             }
         }
@@ -1019,14 +1021,18 @@ fn shortest(seed: u64, mut events: Vec<Event>, mut why: String) -> String {
     format!("seed {seed}: {why}, after\n{}", lines.join("\n"))
 }
 
-/// `DRUID_SEEDS=FIRST..END` replaces the default seeds. `DRUID_TRACE=1` prints every write of the operator in the
-/// shortest sequence of a failed seed.
-fn search(default_seeds: std::ops::Range<u64>, events: fn(u64) -> Vec<Event>) {
+/// `DRUID_SEEDS=FIRST..END` replaces the default seeds.
+fn seeds(default: std::ops::Range<u64>) -> std::ops::Range<u64> {
     let asked = std::env::var("DRUID_SEEDS").ok();
     let asked = asked.as_deref().and_then(|it| it.split_once(".."));
-    let seeds = asked.map_or(default_seeds, |(first, end)| {
+    asked.map_or(default, |(first, end)| {
         first.parse().unwrap()..end.parse().unwrap()
-    });
+    })
+}
+
+/// `DRUID_TRACE=1` prints every write of the operator in the shortest sequence of a failed seed.
+fn search(default_seeds: std::ops::Range<u64>, events: fn(u64) -> Vec<Event>) {
+    let seeds = seeds(default_seeds);
     rustls_provider();
     let began = std::time::Instant::now();
     let next = std::sync::atomic::AtomicU64::new(seeds.start);

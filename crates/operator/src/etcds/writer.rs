@@ -19,7 +19,7 @@ use druid_operator_core::arbiter::{Grant, Grants};
 use druid_operator_core::etcds::data_policy::PolicyDecision;
 use druid_operator_core::etcds::evictions::EvictionBlocker;
 use druid_operator_core::etcds::{PinnedImages, Predecessor, RevisionHistory, pod_spec_hash};
-use druid_operator_core::status::LeaseClocks;
+use druid_operator_core::leases::LeaseClocks;
 use druid_operator_core::tls::TlsState;
 use druid_operator_core::{maintenance, verification};
 use druid_upgrade::Record;

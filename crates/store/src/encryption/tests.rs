@@ -8,6 +8,7 @@ use std::sync::Arc;
 use age::secrecy::ExposeSecret as _;
 use age::x25519::Identity;
 use druid_backup_core::encryption::MAX_RECIPIENTS;
+use druid_backup_core::listing::Listing;
 use druid_backup_core::names::Prefix;
 use proptest::prelude::*;
 use tempfile::TempDir;
@@ -17,6 +18,7 @@ use super::{EncryptionArgs, KeyError, Keys};
 use crate::encrypted::wrap;
 use crate::local::Local;
 use crate::put::put_bytes;
+use crate::undecryptable::undecryptable;
 
 const NAME: &str = "Full-00000000-00000005-10.age";
 /// The stored size of a complete chunk.
@@ -267,4 +269,37 @@ async fn store_with_keys_uploads_no_plaintext() {
         Some(KeyError::Invalid { .. })
     ));
     assert_eq!(fs::read_dir(root.path().join("v2")).unwrap().count(), 1);
+}
+
+#[tokio::test]
+async fn chain_is_undecryptable_from_its_first_snapshot_with_another_key() {
+    let key_files = [Generated::new(), Generated::new()];
+    let [lost, kept] = key_files.each_ref().map(|file| file.keys(&[]));
+    let snapshots = [
+        ("Full-00000000-00000005-10.age", &lost),
+        ("Incr-00000006-00000006-11.age", &kept),
+        ("Full-00000000-00000007-12.age", &kept),
+        ("Incr-00000008-00000008-13.age", &kept),
+        ("Incr-00000009-00000009-14.age", &lost),
+        ("Incr-00000010-00000010-15.age", &lost),
+        ("Full-00000000-00000011-16.age", &kept),
+    ];
+
+    let root = tempfile::tempdir().unwrap();
+    let local = Arc::new(Local::new(root.path().to_owned()));
+    let keys = snapshots.map(|(name, _)| format!("v2/{name}"));
+    for (key, (name, encryption)) in keys.iter().zip(snapshots) {
+        let object = encrypted(encryption, name, b"data");
+        put_bytes(local.as_ref(), key, object.into()).await.unwrap();
+    }
+
+    let listing = Listing::read(
+        &Prefix::default(),
+        keys.iter().map(|key| (key.as_str(), Some(10))),
+    );
+    let store = wrap(local, &Prefix::default(), Some(&kept));
+    let found = undecryptable(store.as_ref(), &listing).await.unwrap();
+
+    let found: Vec<_> = found.iter().map(ToString::to_string).collect();
+    assert_eq!(found, [0, 1, 4, 5].map(|index| keys[index].clone()));
 }

@@ -1,10 +1,10 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-- name: fires as long as a failed task exists
+- name: fires until the failure is resolved
   interval: 1m
   input_series:
-  - series: 'etcddruid_operator_tasks{type="onDemandSnapshot",state="Failed",etcd="main",etcd_namespace="shop",pod="druid-1"}'
+  - series: 'etcddruid_operator_task_unresolved_failures{type="onDemandSnapshot",state="Failed",etcd="main",etcd_namespace="shop",pod="druid-1"}'
     values: '_x3 1x10 stale'
   - series: 'druid_etcd_members{etcd="main",etcd_namespace="shop",pod="druid-1"}'
     values: '3x200'
@@ -24,9 +24,11 @@ tests:
   - eval_time: 20m
     alertname: EtcdTaskFailed
     exp_alerts: []
-- name: silent while tasks are in progress, succeeded or rejected
+- name: silent while tasks are in progress or rejected, and after a later success
   interval: 1m
   input_series:
+  - series: 'etcddruid_operator_tasks{type="onDemandSnapshot",state="Failed",etcd="main",etcd_namespace="shop",pod="druid-1"}'
+    values: '1x30'
   - series: 'etcddruid_operator_tasks{type="onDemandSnapshot",state="InProgress",etcd="main",etcd_namespace="shop",pod="druid-1"}'
     values: '1x30'
   - series: 'etcddruid_operator_tasks{type="onDemandSnapshot",state="Succeeded",etcd="main",etcd_namespace="shop",pod="druid-1"}'
@@ -42,7 +44,7 @@ tests:
 - name: silent while the Etcd is hibernated
   interval: 1m
   input_series:
-  - series: 'etcddruid_operator_tasks{type="onDemandSnapshot",state="Failed",etcd="main",etcd_namespace="shop",pod="druid-1"}'
+  - series: 'etcddruid_operator_task_unresolved_failures{type="onDemandSnapshot",state="Failed",etcd="main",etcd_namespace="shop",pod="druid-1"}'
     values: '1x200'
   - series: 'druid_etcd_members{etcd="main",etcd_namespace="shop",pod="druid-1"}'
     values: '0x200'
@@ -53,7 +55,7 @@ tests:
 - name: silent for a restore test, which has its own alerts
   interval: 1m
   input_series:
-  - series: 'etcddruid_operator_tasks{etcd_namespace="ns",etcd="a",namespace="druid-system",pod="druid-1",type="verifyBackup",state="Failed"}'
+  - series: 'etcddruid_operator_task_unresolved_failures{etcd_namespace="ns",etcd="a",namespace="druid-system",pod="druid-1",type="verifyBackup",state="Failed"}'
     values: '1x10'
   - series: 'druid_etcd_members{etcd_namespace="ns",etcd="a",namespace="druid-system",pod="druid-1"}'
     values: '3x10'

@@ -68,16 +68,21 @@ impl BackupSummary {
             Answered::Unknown(why) => {
                 add_field(&mut text, "Restorable", &format!("unknown: {why}"));
                 if let Some(last) = &self.last_reported {
-                    let ago = age_of(last.at.as_ref(), now);
-                    let reported = format!(
-                        "revision {}, {ago} ago, according to the Leases",
-                        last.revision
-                    );
-                    add_field(&mut text, "Last backup", &reported);
+                    let reported = match &last.at {
+                        Some(at) => {
+                            format!("revision {}, {} ago", last.revision, age_of(Some(at), now))
+                        }
+                        None => format!("revision {}", last.revision),
+                    };
+                    add_field(&mut text, "Last upload", &reported);
                 }
             }
         }
 
+        if let Some(count) = self.undecryptable {
+            let missing = format!("no key in the Etcd's Secret decrypts {count} of the snapshots");
+            add_field(&mut text, "Missing key", &missing);
+        }
         if let Some(blocker) = &self.blocker {
             add_field(&mut text, "Blocker", blocker);
         }
@@ -87,6 +92,7 @@ impl BackupSummary {
     fn is_healthy(&self) -> bool {
         matches!(self.restorable, Answered::Known(Some(_)))
             && self.blocker.is_none()
+            && self.undecryptable.is_none()
             && self.failure.is_none()
     }
 

@@ -1,22 +1,19 @@
 //! Backup coverage according to the snapshot Leases.
 
 use druid_api::conditions::{self, Kind};
-use druid_api::{Condition, Etcd, EtcdStatus, Time};
+use druid_api::{Etcd, EtcdStatus, Time};
+use druid_operator_core::assessment::BackupHealth;
 use druid_operator_core::leases::renew_time;
 use druid_operator_core::render::Identity;
 use druid_operator_core::status::Lookup;
 use druid_upgrade::etcd::cluster::Answered;
-use druid_util::duration::GoDuration;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use serde::Serialize;
 
 use super::DoctorInputs;
 use super::cluster::Cluster;
-use super::finding::{EvidenceSource, Finding};
-
-/// The default of the sidecar's `--delta-snapshot-period`.
-const DEFAULT_DELTA_PERIOD: SignedDuration = SignedDuration::from_secs(20);
+use super::finding::{BackupFault, Finding};
 
 /// The last revision that a snapshot covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -136,41 +133,30 @@ impl Backups {
         at(&self.full).max(at(&self.delta))
     }
 
-    /// Reports outdated backups. The operator may be down, so this also checks the delta snapshot Lease, with the same
-    /// limit of three periods as `BackupReady`.
+    /// Returns `None` unless the backups are known to be failing, late or not restorable.
     pub(super) fn finding(
         &self,
-        etcd: &Etcd,
-        condition: Option<&Condition>,
+        health: &BackupHealth,
         quorate: bool,
         now: Timestamp,
-    ) -> Option<(Finding, EvidenceSource)> {
-        let age = self.newest().map(|at| now.duration_since(at));
-        let old = |says: String| Finding::BackupOld { age, says, quorate };
-        if let Some(condition) = condition.filter(|it| it.status == "False") {
-            let how = EvidenceSource::condition(Kind::BackupReady, condition);
-            return Some((old(condition.message.clone()), how));
+    ) -> Option<Finding> {
+        match health {
+            BackupHealth::Current
+            | BackupHealth::DeltasCurrent
+            | BackupHealth::Undetermined
+            | BackupHealth::DeltasNotStarted => None,
+            BackupHealth::Unrestorable(why) => Some(Finding::BackupNotRestorable(why.clone())),
+            BackupHealth::Failing(why) => Some(Finding::BackupOld {
+                cause: BackupFault::Failing(why.clone()),
+                quorate,
+            }),
+            BackupHealth::FullOverdue | BackupHealth::DeltasLate => Some(Finding::BackupOld {
+                cause: BackupFault::Late {
+                    age: self.newest().map(|at| now.duration_since(at)),
+                    says: health.condition().message,
+                },
+                quorate,
+            }),
         }
-        let Answered::Known(Some(delta)) = &self.delta else {
-            return None;
-        };
-        let period = delta_period(etcd)?;
-        let at = delta.at.as_ref()?.at()?;
-        let late = now.duration_since(at) > period.saturating_mul(3);
-        let lease = identity(etcd).delta_snapshot_lease();
-        late.then(|| {
-            let says = "no delta snapshot was taken for more than three periods";
-            (old(says.to_owned()), EvidenceSource::Lease(lease))
-        })
     }
-}
-
-/// Returns `None` if delta snapshots are disabled.
-fn delta_period(etcd: &Etcd) -> Option<SignedDuration> {
-    let Some(text) = &etcd.spec.backup.delta_snapshot_period else {
-        return Some(DEFAULT_DELTA_PERIOD);
-    };
-    let period: GoDuration = text.parse().ok()?;
-    let period = SignedDuration::try_from(period.0).ok()?;
-    (period >= SignedDuration::from_secs(1)).then_some(period)
 }

@@ -49,7 +49,10 @@ impl Certificate {
         let how = EvidenceSource::Secret(secret.clone());
         let finding = match &self.expires {
             Lookup::Unknown(_) => return None,
-            Lookup::Missing => Finding::SecretMissing(secret),
+            Lookup::Missing => Finding::SecretMissing {
+                secret,
+                holds_backup_key: false,
+            },
             Lookup::Found(None) => Finding::NoCertificate { secret, key },
             Lookup::Found(Some(at)) => {
                 let (at, left) = (*at, at.duration_since(now));

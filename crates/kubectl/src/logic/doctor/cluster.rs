@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use druid_api::conditions::{self, Kind};
-use druid_api::{Condition, EtcdStatus};
+use druid_operator_core::assessment::{Assessment, Service};
 use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState};
 use druid_upgrade::etcd::version::lists_from_cache;
 use serde::Serialize;
@@ -38,20 +37,21 @@ pub(super) fn of_members<T>(
     }
 }
 
-pub(super) fn cluster(observed: &DoctorInputs, status: &EtcdStatus, members: &[Member]) -> Cluster {
-    let ready = conditions::find(status, Kind::Ready);
-    let (quorum, how) = match live_state(observed) {
-        Some(live) => (
-            quorum_from_responses(live, members.len(), ready),
-            EvidenceSource::Answers,
-        ),
-        None => (
-            quorum_from_status(ready, members),
-            ready.map_or(EvidenceSource::Field("status.conditions"), |it| {
-                EvidenceSource::condition(Kind::Ready, it)
-            }),
-        ),
+/// `assessment` is `None` if the Etcd has no members.
+pub(super) fn cluster(
+    observed: &DoctorInputs,
+    assessment: Option<&Assessment>,
+    members: &[Member],
+) -> Cluster {
+    let quorum = match assessment {
+        Some(assessment) => quorum(assessment),
+        None => Answered::Unknown("the Etcd has no members".to_owned()),
     };
+    let how = match live_state(observed) {
+        Some(_) => EvidenceSource::Answers,
+        None => EvidenceSource::PodsAndLeases,
+    };
+
     Cluster {
         quorum,
         how,
@@ -68,46 +68,24 @@ pub(super) fn cluster(observed: &DoctorInputs, status: &EtcdStatus, members: &[M
     }
 }
 
-/// Derives the quorum from the members' responses. A serving member has completed a quorum read. If none is serving, an
-/// election may be in progress, so the quorum counts as lost only if the operator, which monitors continuously, reports
-/// that, or if too many members do not respond. A member that could not be queried may be up.
-fn quorum_from_responses(
-    live: &ClusterState,
-    all: usize,
-    ready: Option<&Condition>,
-) -> Answered<bool> {
-    let read = matches!(live.membership, Answered::Known(_));
-    if read || live.answers().any(|(_, status)| status.serves()) {
-        return Answered::Known(true);
+fn quorum(assessment: &Assessment) -> Answered<bool> {
+    if let Some(has_quorum) = assessment.service.has_quorum() {
+        return Answered::Known(has_quorum);
     }
-    let all = all.max(live.members.len());
-    let silent = live.members.len() - live.answers().count();
-    let few = all - silent <= all / 2;
-    if few || ready.is_some_and(|it| it.status == "False") {
-        return Answered::Known(false);
-    }
-    let why = "no member is serving, possibly because of a leader election; run the command again";
-    Answered::Unknown(why.to_owned())
-}
 
-/// Derives the quorum from the `Ready` condition, which is trusted only while enough Leases are renewed.
-fn quorum_from_status(ready: Option<&Condition>, members: &[Member]) -> Answered<bool> {
-    let Some(ready) = ready else {
-        return Answered::Unknown("the status has no condition Ready".to_owned());
-    };
-    let serving = members
-        .iter()
-        .filter(|it| it.serves == Answered::Known(true));
-    let needed = members.len() / 2 + 1;
-    match (ready.status.as_str(), serving.count()) {
-        ("True", serving) if serving >= needed => Answered::Known(true),
-        ("True", serving) => Answered::Unknown(format!(
-            "the operator reports a quorum, but only {serving} of {} members are known to be serving",
-            members.len()
-        )),
-        ("False", _) => Answered::Known(false),
-        _ => Answered::Unknown(format!("{}: {}", ready.reason, ready.message)),
+    if assessment.service == Service::Electing {
+        let why =
+            "no member is serving, possibly because of a leader election; run the command again";
+        return Answered::Unknown(why.to_owned());
     }
+
+    let members = &assessment.members;
+    let serving = members.iter().filter(|member| member.serves == Some(true));
+    Answered::Unknown(format!(
+        "only {} of {} members are known to be serving",
+        serving.count(),
+        members.len()
+    ))
 }
 
 fn cluster_version(live: &ClusterState) -> Answered<String> {

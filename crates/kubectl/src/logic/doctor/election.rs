@@ -1,7 +1,7 @@
 //! Detects a stopped operator from its leader election Lease. The status cannot show that, because a running operator
 //! does not write to an idle Etcd either.
 
-use druid_operator_core::leases::renew_time;
+use druid_operator_core::leases::{holder_identity, renew_time};
 use druid_operator_core::status::Lookup;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -13,6 +13,8 @@ use crate::logic::age::age;
 
 /// Tolerates a restart of the operator, and clock skew between it and the user's machine.
 const MAX_LEASE_AGE: SignedDuration = SignedDuration::from_mins(5);
+/// An operator that stops releases the Lease. Its successor in a rolling update has taken over within this time.
+const MAX_RELEASED_TIME: SignedDuration = SignedDuration::from_secs(30);
 
 pub(super) fn check(leases: &Lookup<Vec<Lease>>, now: Timestamp) -> CheckResult {
     let leases = match leases {
@@ -45,7 +47,13 @@ pub(super) fn check(leases: &Lookup<Vec<Lease>>, now: Timestamp) -> CheckResult 
 }
 
 fn is_stale(lease: &Lease, now: Timestamp) -> bool {
-    renew_time(lease).is_none_or(|renewed| now.duration_since(renewed) > MAX_LEASE_AGE)
+    let is_released = holder_identity(lease).is_none_or(str::is_empty);
+    let max_age = if is_released {
+        MAX_RELEASED_TIME
+    } else {
+        MAX_LEASE_AGE
+    };
+    renew_time(lease).is_none_or(|renewed| now.duration_since(renewed) > max_age)
 }
 
 fn full_name(lease: &Lease) -> String {

@@ -32,6 +32,7 @@ pub struct WarningEvent {
 pub(super) fn events(
     observed: &DoctorInputs,
     etcd: &str,
+    have_members_started: bool,
     now: Timestamp,
 ) -> Answered<Vec<WarningEvent>> {
     let all = match super::answered(&observed.events) {
@@ -49,6 +50,7 @@ pub(super) fn events(
         .filter_map(|it| Some((last_seen(it)?, it)))
         .filter(|(at, _)| now.duration_since(*at) <= MAX_AGE)
         .filter(|(at, event)| !is_from_normal_start(event, *at, pods))
+        .filter(|(_, event)| !(have_members_started && is_start_report(event)))
         .collect();
     ours.sort_by(|(a, _), (b, _)| b.cmp(a));
     let warnings = ours
@@ -56,6 +58,11 @@ pub(super) fn events(
         .take(MAX_EVENTS)
         .map(|(at, it)| warning_event(at, it));
     Answered::Known(warnings.collect())
+}
+
+/// Such an Event can advise a recovery, which is dangerous advice once the members have started.
+fn is_start_report(event: &Event) -> bool {
+    event.reason.as_deref() == Some("MemberNotStarted")
 }
 
 /// Matches by name: the StatefulSet has the Etcd's name, and pods and PVCs end in that name and an ordinal.

@@ -1,10 +1,13 @@
 //! The findings of `kubectl druid doctor`, with their messages, codes and severities.
 
+use std::fmt;
+
 use druid_api::conditions::Kind;
 use druid_api::{Condition, Time};
 use druid_backup_core::timeline::TimelineId;
 use druid_operator_core::etcds::risks::Risk;
 use druid_operator_core::ops_task::Maintenance;
+use druid_operator_core::pods::PodProblem;
 use druid_operator_core::render::SpecError;
 use druid_sidecar_core::corruption::CorruptionReport;
 use druid_sidecar_core::data_loss::LossReport;
@@ -34,6 +37,14 @@ pub enum EvidenceSource {
     Pod(String),
     #[error("the pod images and status.upgrade of the Etcd")]
     Images,
+    #[error("the pods and the member Leases")]
+    PodsAndLeases,
+    #[error("the snapshot Leases")]
+    SnapshotLeases,
+    #[error("the report of the leader's sidecar in its Lease")]
+    SidecarReport,
+    #[error("a sidecar's listing of the backup store")]
+    Listing,
     #[error("Lease {0}")]
     Lease(String),
     #[error("Secret {0}")]
@@ -74,18 +85,20 @@ fn until(at: Option<&Time>) -> String {
 pub enum Finding {
     /// Too few members are up for a quorum, so reads and writes fail.
     #[error(
-        "quorum is lost: reads and writes fail; {up} of {wanted} members up, {} needed{}{}",
+        "quorum is lost: reads and writes fail; {} of {wanted} members up, {} needed{}{}",
+        wanted - down.len(),
         wanted / 2 + 1,
         listed("; down: ", down),
         stopping_task(running_task.as_deref())
     )]
     QuorumLost {
-        up: usize,
         wanted: usize,
         /// The pods of the members that are down.
-        down: Vec<String>,
+        down: Vec<AbsentPod>,
         /// The restore or recovery task that is in progress.
         running_task: Option<String>,
+        /// Whether data is known to be lost or out of reach, so that `kubectl druid recover` applies.
+        may_recover: bool,
     },
     /// The CORRUPT alarm is active: the members' data is inconsistent.
     #[error("the CORRUPT alarm is active: the members' data is inconsistent")]
@@ -167,19 +180,38 @@ pub enum Finding {
         now: Timestamp,
     },
     /// A referenced Secret does not exist, so a restarted pod will fail to start.
-    #[error("Secret {0} does not exist: a restarted pod will fail to start")]
-    SecretMissing(String),
+    #[error(
+        "Secret {secret} does not exist: a restarted pod will fail to start{}",
+        key_warning(*holds_backup_key)
+    )]
+    SecretMissing {
+        secret: String,
+        holds_backup_key: bool,
+    },
+    /// A referenced Secret has been deleted, and only the operator's finalizer keeps it.
+    #[error(
+        "Secret {secret} has been deleted, and disappears as soon as no Etcd references it{}",
+        key_warning(*holds_backup_key)
+    )]
+    SecretTerminating {
+        secret: String,
+        holds_backup_key: bool,
+    },
     /// A TLS Secret holds no certificate under the expected key.
     #[error("key {key} of Secret {secret} holds no certificate")]
     NoCertificate { secret: String, key: String },
-    /// The latest backup is too old.
+    /// The store lacks a snapshot that a restore of the latest revision needs.
+    #[error("the backup cannot be restored: {0}")]
+    BackupNotRestorable(String),
+    /// No key in the encryption Secret decrypts some of the snapshots, so their revisions are not restorable.
     #[error(
-        "backups are too old{}: {says}",
-        age.map_or_else(String::new, |age| format!(" (the latest was taken {} ago)", length(age)))
+        "no key in the encryption Secret decrypts {snapshots} of the snapshots, so their revisions cannot be restored"
     )]
+    BackupKeyMissing { snapshots: usize },
+    /// The latest backup is too old, or snapshots fail.
+    #[error("{cause}")]
     BackupOld {
-        age: Option<SignedDuration>,
-        says: String,
+        cause: BackupFault,
         /// A new snapshot requires a quorum.
         quorate: bool,
     },
@@ -193,11 +225,15 @@ pub enum Finding {
     #[error("{0}")]
     VolumeTooSmall(String),
     /// A member is not serving.
-    #[error("member {name} is not serving: {why}; {}", failure_tolerance(*down, *members))]
+    #[error(
+        "member {name} is not serving: {}; {}",
+        pod.explain(why.as_deref().unwrap_or_default()),
+        failure_tolerance(*down, *members)
+    )]
     MemberDown {
         name: MemberName,
-        pod: String,
-        why: String,
+        pod: AbsentPod,
+        why: Option<String>,
         /// The number of members that are not serving, including this one.
         down: usize,
         members: usize,
@@ -209,11 +245,14 @@ pub enum Finding {
     MemberNotStarted(String),
     /// A member cannot join, because etcd adds no member while a voting member is down.
     #[error(
-        "member {waiting} cannot join: etcd adds no member while the voting member in pod {blocker} is down"
+        "member {waiting} cannot join: etcd adds no member while the voting member in pod {} is down",
+        blocker.name
     )]
     JoinBlocked {
         waiting: MemberName,
-        blocker: String,
+        blocker: AbsentPod,
+        /// Whether `kubectl druid replace` applies.
+        is_replaceable: bool,
     },
     /// The backup store is a directory on each node, and the Kubernetes cluster has several nodes.
     #[error("{0}")]
@@ -236,7 +275,7 @@ pub enum Finding {
     /// The operator failed to reconcile the Etcd.
     #[error("the operator failed to reconcile this Etcd: {0}")]
     OperatorFailed(String),
-    /// No operator has renewed its leader election Lease for 5 minutes.
+    /// No operator has held the leader election Lease for 30 seconds, or its holder has not renewed it for 5 minutes.
     #[error(
         "the operator last renewed its leader election Lease {age} ago, so the status may be outdated"
     )]
@@ -262,9 +301,22 @@ pub enum Finding {
         /// Whether most of the database is free space.
         fragmented: bool,
     },
-    /// A pod is not ready, although its member is serving.
-    #[error("pod {pod} is not ready: {state}; its member is serving")]
-    PodNotReady { pod: String, state: String },
+    /// A pod is not ready and gets no client requests, although its etcd is healthy.
+    #[error(
+        "pod {} is not ready, so it gets no client requests although its etcd is healthy: {}",
+        .0.name,
+        .0.state.as_deref().unwrap_or_default()
+    )]
+    PodNotReady(AbsentPod),
+    /// A sidecar neither responds nor renews its Lease. No snapshots are taken while its member is the leader.
+    #[error(
+        "the sidecar in pod {pod} does not respond, and its Lease has expired; no snapshots are taken while its member is \
+         the leader"
+    )]
+    SidecarUnresponsive { pod: String },
+    /// Members are not serving because of a planned operation that is within its deadline.
+    #[error("not serving: {}, because {cause}", pods.join(", "))]
+    OperationInProgress { pods: Vec<String>, cause: String },
     /// A member's Lease holds a recovery instruction, from a running task or left behind by an earlier one.
     #[error("member {member} is instructed to {order} {}: {}", by.describe(), consequence(*order, by))]
     RecoveryOrder {
@@ -282,12 +334,13 @@ pub enum Finding {
         member: String,
         why: String,
     },
-    /// An `EtcdOpsTask` failed or was rejected.
+    /// An `EtcdOpsTask` failed or was rejected. A rejected restore or recovery has changed nothing, and is only a note.
     #[error("{kind} {state}: {says}")]
     TaskFailed {
         name: String,
         kind: &'static str,
         maintenance: Option<Maintenance>,
+        is_harmless: bool,
         /// `Failed` or `Rejected`.
         state: String,
         says: String,
@@ -329,7 +382,7 @@ pub enum Finding {
         "the certificate in Secret {secret} is not valid for {host}, so snapshot tasks, restores and upgrades fail"
     )]
     CertificateName { secret: String, host: String },
-    /// No pod is ready, and the operator has not reported a quorum loss yet.
+    /// No pod is ready, so the client Service has no endpoint. etcd may still have a quorum.
     #[error("no pod is ready, so reads and writes fail")]
     NoPodReady,
     /// The Etcd is being deleted.
@@ -381,11 +434,20 @@ pub enum Finding {
     },
 }
 
-fn listed(before: &str, all: &[String]) -> String {
+fn listed(before: &str, all: &[AbsentPod]) -> String {
+    let all: Vec<_> = all.iter().map(AbsentPod::to_string).collect();
     if all.is_empty() {
         String::new()
     } else {
         format!("{before}{}", all.join(", "))
+    }
+}
+
+fn key_warning(holds_backup_key: bool) -> &'static str {
+    if holds_backup_key {
+        "; the backups cannot be decrypted without its key"
+    } else {
+        ""
     }
 }
 
@@ -417,6 +479,7 @@ const EXPIRY_CRITICAL_PERIOD: SignedDuration = SignedDuration::from_hours(3 * 24
 
 impl Finding {
     /// Returns the stable, machine-readable code.
+    #[expect(clippy::too_many_lines, reason = "one arm per finding")]
     pub fn code(&self) -> &'static str {
         match self {
             Self::QuorumLost { .. } => "QuorumLost",
@@ -437,7 +500,12 @@ impl Finding {
             Self::UnknownAlarm => "AlarmUnknown",
             Self::CertificateExpired { .. } => "CertificateExpired",
             Self::CertificateExpires { .. } => "CertificateExpires",
-            Self::SecretMissing(_) => "SecretMissing",
+            Self::SecretMissing { .. } => "SecretMissing",
+            Self::SecretTerminating { .. } => "SecretTerminating",
+            Self::BackupNotRestorable(_) => "BackupNotRestorable",
+            Self::BackupKeyMissing { .. } => "BackupKeyMissing",
+            Self::SidecarUnresponsive { .. } => "SidecarUnresponsive",
+            Self::OperationInProgress { .. } => "OperationInProgress",
             Self::NoCertificate { .. } => "NoCertificate",
             Self::BackupOld { .. } => "BackupOld",
             Self::BackupHistoryConflict(_) => "BackupHistoryConflict",
@@ -458,7 +526,7 @@ impl Finding {
             Self::Stalled(_) => "Stalled",
             Self::Spec(_) => "SpecProblem",
             Self::NearQuota { .. } => "NearQuota",
-            Self::PodNotReady { .. } => "PodNotReady",
+            Self::PodNotReady(_) => "PodNotReady",
             Self::RecoveryOrder { by, .. } => match by {
                 OrderingTask::UnderWay(_) => "RecoveryUnderWay",
                 OrderingTask::Over(_) | OrderingTask::Gone => "RecoveryOrderLeft",
@@ -537,7 +605,9 @@ impl Finding {
             | Self::NoSpace
             | Self::CertificateExpired { .. }
             | Self::CertificateExpires { .. }
-            | Self::SecretMissing(_)
+            | Self::SecretMissing { .. }
+            | Self::NoPodReady
+            | Self::BackupNotRestorable(_)
             | Self::BackupOld { .. }
             | Self::StorePublic(_)
             | Self::NearQuota { .. } => Severity::Critical,
@@ -560,7 +630,9 @@ impl Finding {
             | Self::VolumeTooSmall(_)
             | Self::FieldsPruned(_)
             | Self::CertificateName { .. }
-            | Self::NoPodReady
+            | Self::SecretTerminating { .. }
+            | Self::BackupKeyMissing { .. }
+            | Self::SidecarUnresponsive { .. }
             | Self::UnknownAlarm
             | Self::NoCertificate { .. }
             | Self::UpgradeHalted { .. }
@@ -569,14 +641,16 @@ impl Finding {
             | Self::OperatorDown { .. }
             | Self::OperatorSilent(_)
             | Self::Spec(_)
-            | Self::PodNotReady { .. }
+            | Self::PodNotReady(_)
             | Self::Stalled(_)
             | Self::RecoveryOrder {
                 by: OrderingTask::Over(_) | OrderingTask::Gone,
                 ..
             }
             | Self::RecoveryOrderUnreadable { .. }
-            | Self::TaskFailed { .. }
+            | Self::TaskFailed {
+                is_harmless: false, ..
+            }
             | Self::VersionsDiffer { .. }
             | Self::KnownBad { .. }
             | Self::Volumes(_)
@@ -586,6 +660,10 @@ impl Finding {
                 by: OrderingTask::UnderWay(_),
                 ..
             }
+            | Self::TaskFailed {
+                is_harmless: true, ..
+            }
+            | Self::OperationInProgress { .. }
             | Self::CrdPrunesFields(_)
             | Self::Deleting
             | Self::Suspended
@@ -620,6 +698,53 @@ impl From<Risk> for Finding {
             Risk::LocalStoreOnSeveralNodes => Self::LocalStoreOnSeveralNodes(risk),
         }
     }
+}
+
+/// The pod of a member that gets no client requests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AbsentPod {
+    pub name: String,
+    /// Why the pod is not ready. `None` if it is ready, or unknown.
+    pub state: Option<String>,
+    pub problem: Option<PodProblem>,
+}
+
+impl AbsentPod {
+    /// Adds the state of the pod to the member's error. A problem of the pod is the cause, so it replaces that error.
+    fn explain(&self, error: &str) -> String {
+        match (&self.problem, &self.state) {
+            (Some(problem), _) => format!("pod {}: {problem}", self.name),
+            (None, Some(state)) => format!("{error} (pod {}: {state})", self.name),
+            (None, None) => error.to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for AbsentPod {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.state {
+            Some(state) => write!(f, "{} ({state})", self.name),
+            None => f.write_str(&self.name),
+        }
+    }
+}
+
+/// Why the backups are not current.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum BackupFault {
+    #[error(
+        "backups are too old{}: {says}",
+        age.map_or_else(String::new, |age| format!(" (the latest was taken {} ago)", length(age)))
+    )]
+    Late {
+        age: Option<SignedDuration>,
+        says: String,
+    },
+    #[error("backups fail: {0}")]
+    Failing(String),
+    /// The message of the condition `BackupReady`.
+    #[error("{0}")]
+    Reported(String),
 }
 
 /// How a cluster with a corrupt member gets intact data.

@@ -2,31 +2,38 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use druid_api::conditions::{self, Kind};
+use druid_api::conditions::{self, Kind, Truth};
 use druid_api::{Etcd, EtcdSpec, EtcdStatus, Time, names};
+use druid_common::schedule::CronSchedule;
+use druid_operator_core::assessment::{Assessed, BackupHealth, Objects};
 use druid_operator_core::etcds::risks::{Risk, RiskInputs, SeenNodes};
 use druid_operator_core::maintenance::{NO_SPACE_ALARM, Reports, diverged_pods};
-use druid_operator_core::render::Spec;
-use druid_operator_core::status::operation::waiting_message;
+use druid_operator_core::ops_task::Task;
+use druid_operator_core::render::{Spec, SpecError};
+use druid_operator_core::status::operation::{error_cause, waiting_message};
 use druid_operator_core::status::{Lookup, not_started};
 use druid_upgrade::etcd::cluster::{AlarmKind, Answer, Answered};
+use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::version::{Version, known_bad, known_issues, lists_from_cache};
 use druid_upgrade::problem::Severity;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube_core::ResourceExt as _;
 
-use super::backups::backups;
+use super::availability::Availability;
+use super::backups::{Backups, backups};
 use super::cluster::cluster;
 use super::corruption::CorruptionInputs;
-use super::finding::{EvidenceSource, Finding};
+use super::finding::{BackupFault, EvidenceSource, Finding};
 use super::members::{Member, live_state, members};
 use super::remedy::Target;
+use super::tasks::MAX_UNPROCESSED_AGE;
 use super::{
-    CheckResult, Diagnosis, DoctorInputs, Gap, OverallHealth, Report, data_loss, databases,
-    election, events, network, orders, store_access, tasks, upgrade,
+    CheckResult, Diagnosis, DoctorInputs, Gap, OptionalCheck, OverallHealth, Report, data_loss,
+    databases, election, events, network, orders, store_access, tasks, upgrade,
 };
 use crate::logic::Progress;
+use crate::logic::backups::NoCatalog;
 use crate::logic::etcd_object::annotation;
 
 /// Collects findings and gaps.
@@ -34,6 +41,30 @@ use crate::logic::etcd_object::annotation;
 struct Judge {
     found: Vec<(Finding, EvidenceSource)>,
     gaps: Vec<Gap>,
+    skipped: Vec<Gap>,
+}
+
+/// What the checks read.
+#[derive(Clone, Copy)]
+struct Subject<'a> {
+    observed: &'a DoctorInputs,
+    latest: &'a Etcd,
+    /// The Etcd with the spec that its members run.
+    in_effect: &'a Etcd,
+    status: &'a EtcdStatus,
+    /// `None` if the Etcd is hibernated, or has never had a valid spec.
+    assessed: Option<&'a Assessed>,
+    report: &'a Report,
+    now: Timestamp,
+}
+
+impl Subject<'_> {
+    /// Returns whether the operator has had no time to reconcile a new Etcd.
+    fn is_just_created(&self) -> bool {
+        let created = self.observed.etcd.created;
+        let is_young = created.is_some_and(|at| self.now.duration_since(at) <= MAX_UNPROCESSED_AGE);
+        is_young && !self.latest.has_written_status()
+    }
 }
 
 pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
@@ -48,11 +79,23 @@ pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
         }
     };
     let status = etcd.status.clone().unwrap_or_default();
-    let mut members = members(observed, &etcd, &status, now);
-    let cluster = cluster(observed, &status, &members);
-    if cluster.quorum == Answered::Known(false) {
-        members.iter_mut().for_each(Member::apply_quorum_loss);
-    }
+
+    // The members run the spec that is in effect, even if the latest spec is refused or awaits approval.
+    let applied = observed.etcd.applied().ok();
+    let in_effect = applied.as_ref().map_or(&*etcd, |applied| &applied.etcd);
+    let spec = applied.as_ref().map(|applied| &applied.spec);
+    let running = spec.filter(|spec| spec.replicas > 0);
+    let assessed = running.map(|spec| assess(observed, &etcd, spec, now));
+    let assessment = assessed.as_ref().map(|assessed| &assessed.assessment);
+
+    let has_pods = spec.is_some_and(Spec::has_pods);
+    let members = match &assessed {
+        Some(assessed) => members(observed, &status, assessed, has_pods),
+        None => Vec::new(),
+    };
+    let cluster = cluster(observed, assessment, &members);
+    let have_members_started = assessment.is_none_or(|it| it.absent_members().next().is_none());
+
     let mut report = Report {
         namespace: namespace.clone(),
         name: name.clone(),
@@ -60,10 +103,12 @@ pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
         verdict: OverallHealth::Healthy,
         findings: Vec::new(),
         unknown: Vec::new(),
+        skipped: Vec::new(),
+        planned_outage: assessment.and_then(|it| Some(it.planned_outage()?.to_string())),
         members_asked: observed.live.is_some(),
-        replicas: etcd.spec.replicas.0,
-        backups: backups(observed, &etcd, &status, &cluster),
-        databases: databases::databases(observed, &etcd),
+        replicas: in_effect.spec.replicas.0,
+        backups: backups(observed, in_effect, &status, &cluster),
+        databases: databases::databases(observed, in_effect),
         certificates: observed
             .certificates
             .iter()
@@ -73,16 +118,46 @@ pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
             .pop()
             .filter(|it| it.phase.is_some() || it.paused),
         tasks: tasks::tasks(observed, name),
-        events: events::events(observed, name, now),
+        events: events::events(observed, name, have_members_started, now),
         known_issues: versions(&members).flat_map(known_issues).collect(),
         members,
         cluster,
     };
     if observed.etcd.etcd.is_ok() {
-        judge.all(observed, &etcd, &status, &report, now);
+        judge.all(&Subject {
+            observed,
+            latest: &etcd,
+            in_effect,
+            status: &status,
+            assessed: assessed.as_ref(),
+            report: &report,
+            now,
+        });
     }
     judge.conclude(&mut report);
     report
+}
+
+fn assess(observed: &DoctorInputs, latest: &Etcd, spec: &Spec, now: Timestamp) -> Assessed {
+    let tasks = readable(&observed.tasks).unwrap_or_default();
+    let objects = Objects {
+        latest,
+        spec,
+        pods: readable(&observed.pods),
+        leases: readable(&observed.leases),
+        tasks: &tasks.iter().map(Task::of).collect::<Vec<_>>(),
+        live: observed.live.as_ref(),
+        catalog: observed.catalog.as_ref().ok(),
+    };
+    Assessed::new(&objects, |text| CronSchedule::parse(text, now).ok(), now)
+}
+
+fn readable<T>(lookup: &Lookup<Vec<T>>) -> Option<&[T]> {
+    match lookup {
+        Lookup::Found(all) => Some(all),
+        Lookup::Missing => Some(&[]),
+        Lookup::Unknown(_) => None,
+    }
 }
 
 fn versions(members: &[Member]) -> impl Iterator<Item = Version> {
@@ -109,39 +184,27 @@ impl Judge {
     }
 
     /// Runs all checks. Their order determines the order of findings with equal severity.
-    fn all(
-        &mut self,
-        observed: &DoctorInputs,
-        etcd: &Etcd,
-        status: &EtcdStatus,
-        report: &Report,
-        now: Timestamp,
-    ) {
-        self.record(election::check(&observed.election_leases, now));
-        self.operator(etcd, status);
-        if report.replicas > 0 {
-            let reports = maintenance_reports(observed, etcd);
-            let corruption = CorruptionInputs {
-                etcd,
-                status,
-                leases: &observed.leases,
-                reports: &reports,
-                report,
-            };
-            self.found.extend(corruption.finding());
-            self.found.extend(network::unreachable_api_server(observed));
-            self.check_conditions(status, &reports, &report.cluster.alarms);
-            self.cluster(status, report);
-            self.found.extend(network::broken_link(observed, status));
-            self.check_blocked_join(observed, report);
-            self.members(etcd, report);
+    fn all(&mut self, subject: &Subject<'_>) {
+        let Subject {
+            observed,
+            in_effect: etcd,
+            report,
+            now,
+            ..
+        } = *subject;
+
+        let election = election::check(&observed.election_leases, now);
+        self.record_optional(OptionalCheck::Operator, election, observed);
+        self.operator(subject);
+        if let Some(assessed) = subject.assessed {
+            self.running_members(subject, assessed);
         }
         self.found
             .extend(data_loss::findings(&observed.leases, now));
         let (orders, gaps) = orders::orders(observed);
         self.found.extend(orders);
         self.gaps.extend(gaps);
-        self.backups(observed, (etcd, status), report, now);
+        self.backups(subject);
         if let Answered::Known(databases) = &report.databases
             && !self.has_no_space()
         {
@@ -153,19 +216,91 @@ impl Judge {
             let how = EvidenceSource::Secret(secret.clone());
             self.add(Finding::CertificateName { secret, host }, how);
         }
-        for certificate in &observed.certificates {
-            self.found.extend(certificate.finding(now));
-            self.gaps.extend(certificate.gap());
+        // The operator creates the Secrets of managed TLS.
+        if !subject.is_just_created() {
+            self.check_secrets(observed, now);
         }
         match &report.tasks {
-            Answered::Known(rows) => self.found.extend(tasks::findings(rows, now)),
+            Answered::Known(rows) => self.found.extend(tasks::findings(observed, rows, now)),
             Answered::Unknown(why) => self.gap("tasks", why),
         }
         self.check_versions(report);
         self.check_risks(observed, etcd, report);
         self.record_unreadable_inputs(observed, report);
-        self.check_requests(etcd);
+        self.check_requests(subject.latest);
         self.check_tls(etcd, report);
+    }
+
+    /// An optional check that RBAC has denied does not affect the verdict.
+    fn record_optional(
+        &mut self,
+        check: OptionalCheck,
+        result: CheckResult,
+        observed: &DoctorInputs,
+    ) {
+        match result {
+            Err(gap) if observed.forbidden.contains(&check) => {
+                let why = "this needs permissions outside the namespace";
+                self.skipped.push(Gap::new(&gap.what, why));
+            }
+            result => self.record(result),
+        }
+    }
+
+    fn running_members(&mut self, subject: &Subject<'_>, assessed: &Assessed) {
+        let Subject {
+            observed,
+            in_effect: etcd,
+            status,
+            report,
+            now,
+            ..
+        } = *subject;
+
+        let reports = maintenance_reports(observed, etcd);
+        let corruption = CorruptionInputs {
+            etcd,
+            status,
+            leases: &observed.leases,
+            reports: &reports,
+            report,
+        };
+        self.found.extend(corruption.finding());
+        self.found.extend(network::unreachable_api_server(observed));
+
+        // A restore or a recovery holds the members, and its task reports its own failures.
+        if !assessed.is_cluster_restarting() {
+            self.found.extend(member_not_started(status));
+        }
+        self.check_conditions(status, &reports, &report.cluster.alarms);
+
+        let availability = Availability {
+            observed,
+            status,
+            assessed,
+            report,
+            now,
+        };
+        self.found.extend(availability.findings());
+        self.gaps.extend(availability.gaps());
+        self.cluster(status, report);
+        self.found.extend(network::broken_link(observed, status));
+    }
+
+    fn check_secrets(&mut self, observed: &DoctorInputs, now: Timestamp) {
+        for certificate in &observed.certificates {
+            self.found.extend(certificate.finding(now));
+            self.gaps.extend(certificate.gap());
+        }
+
+        for secret in &observed.secrets {
+            // The check of a certificate has reported a Secret that is missing or unreadable.
+            let mut certificates = observed.certificates.iter();
+            let has_certificate = certificates.any(|it| it.secret == secret.reference.name);
+            if !has_certificate || secret.is_terminating == Lookup::Found(true) {
+                self.record(secret.check());
+            }
+        }
     }
 
     fn has_no_space(&self) -> bool {
@@ -173,8 +308,14 @@ impl Judge {
     }
 
     /// Checks that an operator reconciles the Etcd, and does so successfully.
-    fn operator(&mut self, etcd: &Etcd, status: &EtcdStatus) {
-        if !etcd.has_written_status() {
+    fn operator(&mut self, subject: &Subject<'_>) {
+        let Subject {
+            latest: etcd,
+            status,
+            ..
+        } = *subject;
+
+        if !etcd.has_written_status() && !subject.is_just_created() {
             let says = "the Etcd has no status".to_owned();
             self.add(
                 Finding::OperatorSilent(says),
@@ -187,7 +328,7 @@ impl Judge {
             .filter(|it| it.state == "Error");
         if let Some(operation) = failed {
             let errors = status.last_errors.iter().flatten();
-            let errors: Vec<_> = errors.map(|it| it.description.clone()).collect();
+            let errors: Vec<_> = errors.map(|it| error_cause(&it.description)).collect();
             let says = if errors.is_empty() {
                 operation.description.clone()
             } else {
@@ -204,8 +345,7 @@ impl Judge {
             );
         }
         self.found.extend(operator_waiting(status));
-        let problems = Spec::problems(etcd);
-        for problem in problems {
+        for problem in spec_problems(subject) {
             self.add(Finding::Spec(problem), EvidenceSource::Field("spec"));
         }
         if let Some(condition) = conditions::find(status, Kind::AllFieldsStored) {
@@ -257,9 +397,6 @@ impl Judge {
                 self.add(Finding::DataDiverged { says, pods }, how);
             }
         }
-        if let Some((why, (_, how))) = not_started(status).zip(failed(Kind::AllMembersReady)) {
-            self.add(Finding::MemberNotStarted(why.to_owned()), how);
-        }
         if let Some((says, how)) = failed(Kind::TlsHandshakeSucceeded) {
             self.add(Finding::TlsHandshakeFailed(says), how);
         }
@@ -291,26 +428,6 @@ impl Judge {
     }
 
     fn cluster(&mut self, status: &EtcdStatus, report: &Report) {
-        match &report.cluster.quorum {
-            Answered::Known(true) => {}
-            Answered::Known(false) => {
-                let down = report.members.iter().filter(|it| !it.up);
-                let down: Vec<_> = down.map(|it| it.pod.clone()).collect();
-                let finding = Finding::QuorumLost {
-                    up: report.members.len() - down.len(),
-                    wanted: report.members.len(),
-                    down,
-                    running_task: tasks::running_recovery(&report.tasks),
-                };
-                self.add(finding, report.cluster.how.clone());
-            }
-            Answered::Unknown(why) => {
-                self.gap("quorum", why);
-                if report.members.iter().all(|it| it.pod_ready == Some(false)) {
-                    self.add(Finding::NoPodReady, report.cluster.how.clone());
-                }
-            }
-        }
         let mismatch = conditions::find(status, Kind::ClusterIdMismatch);
         if let Some(condition) = mismatch.filter(|it| it.status == "True") {
             let finding = Finding::ClusterIdMismatch(condition.message.clone());
@@ -336,71 +453,6 @@ impl Judge {
                 self.gap("alarms", why);
             }
             Answered::Unknown(_) => {}
-        }
-    }
-
-    /// Checks each member. Without a quorum, `QuorumLost` replaces the `MemberDown` findings.
-    fn members(&mut self, etcd: &Etcd, report: &Report) {
-        let addresses = etcd.spec.externally_managed_member_addresses.as_ref();
-        let can_replace = report.cluster.quorum == Answered::Known(true)
-            && report.replicas > 1
-            && addresses.is_none_or(Vec::is_empty)
-            // The members that a restore or a recovery has stopped join again one at a time.
-            && tasks::running_recovery(&report.tasks).is_none();
-        let quorate = report.cluster.quorum != Answered::Known(false);
-        let all = &report.members;
-        let down = all.iter().filter(|it| it.is_down()).count();
-
-        // A defragmentation takes one pod at a time out of the client Service.
-        let unready = all.iter().filter(|it| it.pod_ready == Some(false)).count();
-        let is_expected = unready == 1 && tasks::is_defragmenting(&report.tasks);
-
-        for member in all.iter().filter(|it| !it.is_replacing) {
-            match &member.serves {
-                Answered::Known(false) if quorate => self.add(
-                    Finding::MemberDown {
-                        name: member.name.clone(),
-                        pod: member.pod.clone(),
-                        why: member.why_down(),
-                        down,
-                        members: all.len(),
-                        is_replaceable: can_replace && !member.up,
-                    },
-                    report.cluster.how.clone(),
-                ),
-                Answered::Known(true) if member.pod_ready == Some(false) && !is_expected => {
-                    let state = match &member.pod_state {
-                        Answered::Known(state) | Answered::Unknown(state) => state.clone(),
-                    };
-                    let pod = member.pod.clone();
-                    let how = EvidenceSource::Pod(pod.clone());
-                    self.add(Finding::PodNotReady { pod, state }, how);
-                }
-                Answered::Known(_) => {}
-                Answered::Unknown(why) => {
-                    self.gap(&format!("health of member {}", member.name), why);
-                }
-            }
-        }
-    }
-
-    /// Names the voting members that keep an unlisted member from joining.
-    fn check_blocked_join(&mut self, observed: &DoctorInputs, report: &Report) {
-        let Some(Answered::Known(listed)) = observed.live.as_ref().map(|it| &it.membership) else {
-            return;
-        };
-        let entry = |member: &Member| listed.iter().find(|it| it.name == member.name);
-        let Some(waiting) = report.members.iter().find(|it| entry(it).is_none()) else {
-            return;
-        };
-        let blocks =
-            |it: &&Member| it.is_down() && !it.up && entry(it).is_some_and(|it| !it.learner);
-        for blocker in report.members.iter().filter(blocks) {
-            let finding = Finding::JoinBlocked {
-                waiting: waiting.name.clone(),
-                blocker: blocker.pod.clone(),
-            };
-            self.add(finding, EvidenceSource::Answers);
         }
     }
 
@@ -436,7 +488,8 @@ impl Judge {
             let evidence = match (&risk, has_several_nodes) {
                 // This warning changes the exit code, so it requires proof.
                 (Risk::LocalStoreOnSeveralNodes, Lookup::Unknown(why)) => {
-                    self.gap("whether the Local store spans several nodes", why);
+                    let gap = Gap::new("whether the Local store spans several nodes", why);
+                    self.record_optional(OptionalCheck::Nodes, Err(gap), observed);
                     continue;
                 }
                 (Risk::StoreWithoutProvider | Risk::LocalStoreOnSeveralNodes, _) => {
@@ -449,20 +502,24 @@ impl Judge {
         }
     }
 
-    fn backups(
-        &mut self,
-        observed: &DoctorInputs,
-        (etcd, status): (&Etcd, &EtcdStatus),
-        report: &Report,
-        now: Timestamp,
-    ) {
+    fn backups(&mut self, subject: &Subject<'_>) {
+        let Subject {
+            observed,
+            in_effect: etcd,
+            status,
+            report,
+            ..
+        } = *subject;
+
         let Some(backups) = &report.backups else {
             self.add(Finding::NoStore, EvidenceSource::Field("spec.backup.store"));
             return;
         };
-        if report.replicas == 0 {
+        let Some(assessed) = subject.assessed else {
             return;
-        }
+        };
+
+        self.check_catalog(observed);
         for result in store_access::checks(etcd, &backups.store, &observed.access) {
             self.record(result);
         }
@@ -473,17 +530,71 @@ impl Judge {
                 EvidenceSource::condition(Kind::BackupHistoryConsistent, condition),
             );
         }
-        let quorate = report.cluster.quorum != Answered::Known(false);
-        let condition = conditions::find(status, Kind::BackupReady);
-        let finding = backups.finding(etcd, condition, quorate, now);
-        let found = finding.is_some();
-        self.found.extend(finding);
-        let what = "backup schedule";
-        match condition {
-            _ if found => {}
-            Some(condition) if condition.status == "Unknown" => self.gap(what, &condition.message),
+        // No snapshot is taken during a planned outage.
+        if report.planned_outage.is_none() {
+            self.check_backup_health(subject, assessed, backups);
+        }
+    }
+
+    fn check_catalog(&mut self, observed: &DoctorInputs) {
+        const WHAT: &str = "the backup store";
+
+        match &observed.catalog {
+            Ok(catalog) if catalog.undecryptable > 0 => {
+                let finding = Finding::BackupKeyMissing {
+                    snapshots: catalog.undecryptable,
+                };
+                self.add(finding, EvidenceSource::Listing);
+            }
+            Err(why @ (NoCatalog::Unreachable(_) | NoCatalog::QueryFailed(_))) => {
+                self.gap(WHAT, &why.to_string());
+            }
+            Err(why @ (NoCatalog::Unsupported | NoCatalog::NoPods)) => {
+                self.skipped.push(Gap::new(WHAT, why.to_string()));
+            }
+            Ok(_) | Err(NoCatalog::Spec(_) | NoCatalog::NoStore | NoCatalog::Hibernated) => {}
+        }
+    }
+
+    fn check_backup_health(
+        &mut self,
+        subject: &Subject<'_>,
+        assessed: &Assessed,
+        backups: &Backups,
+    ) {
+        let Some(health) = &assessed.assessment.backups else {
+            return;
+        };
+        let quorate = subject.report.cluster.quorum != Answered::Known(false);
+
+        if let Some(finding) = backups.finding(health, quorate, subject.now) {
+            let evidence = match health {
+                BackupHealth::Unrestorable(_) => EvidenceSource::Listing,
+                BackupHealth::Failing(_) => EvidenceSource::SidecarReport,
+                BackupHealth::Current
+                | BackupHealth::DeltasCurrent
+                | BackupHealth::Undetermined
+                | BackupHealth::DeltasNotStarted
+                | BackupHealth::FullOverdue
+                | BackupHealth::DeltasLate => EvidenceSource::SnapshotLeases,
+            };
+            return self.add(finding, evidence);
+        }
+        if health.truth() == Truth::True {
+            return;
+        }
+
+        // An observer that may not read the Leases relies on the operator, which has.
+        let stored = conditions::find(subject.status, Kind::BackupReady);
+        let stored = stored.filter(|_| matches!(subject.observed.leases, Lookup::Unknown(_)));
+        match stored {
+            Some(condition) if condition.status == Truth::False.word() => {
+                let cause = BackupFault::Reported(condition.message.clone());
+                let evidence = EvidenceSource::condition(Kind::BackupReady, condition);
+                self.add(Finding::BackupOld { cause, quorate }, evidence);
+            }
             Some(_) => {}
-            None => self.gap(what, "the status has no condition BackupReady"),
+            None => self.gap("backup schedule", &health.condition().message),
         }
     }
 
@@ -533,6 +644,9 @@ impl Judge {
             api_server_errors: _,
             access: _,
             has_several_nodes: _,
+            catalog: _,
+            secrets: _,
+            forbidden: _,
         } = observed;
 
         if let Some(why) = state_error {
@@ -568,14 +682,24 @@ impl Judge {
 
     /// Records the members that could not be queried. If none could, they usually share a cause and form one gap.
     fn unasked(&mut self, observed: &DoctorInputs, report: &Report) {
+        // A pod that is not ready is reported with its cause, and its sidecar is not expected to respond.
+        let is_expected = |name: &MemberName| {
+            let mut members = report.members.iter();
+            members.any(|member| member.name == *name && member.pod_ready == Some(false))
+        };
+        let unasked = observed
+            .unasked
+            .iter()
+            .filter(|(name, _)| !is_expected(name));
+
         if report.members_asked {
-            for (name, why) in &observed.unasked {
+            for (name, why) in unasked {
                 self.gap(&format!("status of member {name}"), why);
             }
             return;
         }
         let mut whys: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for (name, why) in &observed.unasked {
+        for (name, why) in unasked {
             whys.entry(why).or_default().push(&name.0);
         }
         let what = "member status (alarms, databases, current revision)";
@@ -606,7 +730,13 @@ impl Judge {
             );
             return;
         }
-        if etcd.has_written_status() && !etcd.is_spec_observed() {
+
+        // Another reconcile cannot apply a refused spec.
+        let is_refused = self
+            .found
+            .iter()
+            .any(|(it, _)| matches!(it, Finding::Spec(_)));
+        if etcd.has_written_status() && !etcd.is_spec_observed() && !is_refused {
             self.add(
                 Finding::NotReconciled,
                 EvidenceSource::Field("status.observedGeneration"),
@@ -649,6 +779,7 @@ impl Judge {
         };
         report.findings = self.found.into_iter().map(diagnoses).collect();
         report.unknown = self.gaps;
+        report.skipped = self.skipped;
         let urgent = report
             .findings
             .iter()
@@ -670,8 +801,32 @@ fn is_repairable_cause(finding: &Finding) -> bool {
     }
     matches!(
         finding,
-        Finding::CertificateExpired { .. } | Finding::SecretMissing(_)
+        Finding::CertificateExpired { .. }
+            | Finding::SecretMissing { .. }
+            | Finding::SidecarUnresponsive { .. }
     )
+}
+
+/// Returns the errors in the latest spec, including the changes that the operator refuses.
+fn spec_problems(subject: &Subject<'_>) -> Vec<SpecError> {
+    let mut problems = Spec::problems(subject.latest);
+
+    let applied = subject.observed.etcd.applied();
+    for problem in applied.into_iter().flat_map(|applied| applied.problems) {
+        if !problems.contains(&problem) {
+            problems.push(problem);
+        }
+    }
+    problems
+}
+
+/// Reports why the sidecars or Kubernetes do not start members.
+fn member_not_started(status: &EtcdStatus) -> Option<(Finding, EvidenceSource)> {
+    let kind = Kind::AllMembersReady;
+    let condition = conditions::find(status, kind).filter(|it| it.status == Truth::False.word())?;
+
+    let finding = Finding::MemberNotStarted(not_started(status)?.to_owned());
+    Some((finding, EvidenceSource::condition(kind, condition)))
 }
 
 /// Reports what the operator is waiting for, unless the upgrade status has the same message.
@@ -701,23 +856,6 @@ fn maintenance_reports(observed: &DoctorInputs, etcd: &Etcd) -> Reports {
 /// Returns whether the versions come from the members rather than from images.
 fn all_answered(report: &Report) -> bool {
     report.members_asked && matches!(report.cluster.revision, Answered::Known(_))
-}
-
-impl Member {
-    fn is_down(&self) -> bool {
-        self.serves == Answered::Known(false)
-    }
-
-    /// Adds the pod state, which often explains more than the member's error.
-    fn why_down(&self) -> String {
-        let why = self.why.clone().unwrap_or_default();
-        match &self.pod_state {
-            Answered::Known(state) if self.pod_ready == Some(false) => {
-                format!("{why} (pod {}: {state})", self.pod)
-            }
-            Answered::Known(_) | Answered::Unknown(_) => why,
-        }
-    }
 }
 
 /// The condition follows the sidecars' periodic reports, so the members' responses are more recent.

@@ -1,24 +1,20 @@
-//! Member health from live responses, with the Etcd status and the Leases as a fallback.
+//! The rows of the report's members.
 
-use druid_api::{Etcd, EtcdMember, EtcdStatus};
-use druid_operator_core::leases::renew_time;
-use druid_operator_core::status::{Lookup, Thresholds};
+use druid_api::EtcdStatus;
+use druid_operator_core::assessment::{self, Assessed, MemberReason};
+use druid_operator_core::leases;
+use druid_operator_core::status::Lookup;
 use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState, Status};
 use druid_upgrade::etcd::health::Unhealthy;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::version::Version;
-use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use serde::Serialize;
 
 use super::DoctorInputs;
 use super::pod::{self, PodState};
-use crate::logic::age::age;
 use crate::logic::image;
 use crate::logic::role::Role;
-
-/// A member that an upgrade restarted this long ago counts as down. Its node may be lost.
-const MAX_RESTART_TIME: SignedDuration = SignedDuration::from_mins(5);
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -32,22 +28,15 @@ pub struct Member {
     /// Why the member is not serving.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// Whether the member is running, even if it is not serving.
-    #[serde(skip)]
-    pub(super) up: bool,
-    /// Whether an upgrade is restarting the member.
-    #[serde(skip)]
-    pub(super) is_replacing: bool,
     #[serde(skip)]
     pub(super) pod_ready: Option<bool>,
 }
 
 struct Sources<'a> {
-    etcd: &'a Etcd,
     status: &'a EtcdStatus,
     observed: &'a DoctorInputs,
-    live: Option<&'a ClusterState>,
-    now: Timestamp,
+    assessed: &'a Assessed,
+    has_pods: bool,
 }
 
 /// Returns the live state if any member responded. If none did, the cause may be the network path to them.
@@ -56,105 +45,59 @@ pub(super) fn live_state(observed: &DoctorInputs) -> Option<&ClusterState> {
     live.filter(|it| it.answers().next().is_some())
 }
 
-/// Returns one entry for each desired replica.
+/// Returns one entry for each member of the spec that is in effect.
 pub(super) fn members(
     observed: &DoctorInputs,
-    etcd: &Etcd,
     status: &EtcdStatus,
-    now: Timestamp,
+    assessed: &Assessed,
+    has_pods: bool,
 ) -> Vec<Member> {
     let sources = Sources {
-        etcd,
         status,
         observed,
-        live: live_state(observed),
-        now,
+        assessed,
+        has_pods,
     };
-    (0..etcd.spec.replicas.0)
-        .map(|at| sources.member(at))
-        .collect()
-}
-
-impl Member {
-    /// Corrects stale status: without a quorum, there is no leader and no member is serving.
-    pub(super) fn apply_quorum_loss(&mut self) {
-        if self.role == Answered::Known(Role::Leader) {
-            self.role = Answered::Known(Role::Voter);
-        }
-        if self.serves == Answered::Known(true) {
-            self.serves = Answered::Known(false);
-            self.why = Some("the cluster has no quorum".to_owned());
-        }
-    }
+    let members = assessed.assessment.members.iter();
+    members.map(|member| sources.row(member)).collect()
 }
 
 impl Sources<'_> {
-    fn member(&self, ordinal: i64) -> Member {
-        let etcd = self.etcd.metadata.name.as_deref().unwrap_or_default();
-        let addresses = self
-            .etcd
-            .spec
-            .externally_managed_member_addresses
-            .iter()
-            .flatten();
-        let address = (0..)
-            .zip(addresses)
-            .find_map(|(at, it)| (at == ordinal).then_some(it));
-        let pod_name = format!("{etcd}-{}", address.unwrap_or(&ordinal.to_string()));
-        let prefix = self.etcd.spec.member_name_prefix.as_deref();
-        let name = match prefix.filter(|it| !it.is_empty()) {
-            Some(prefix) => format!("{prefix}-{pod_name}"),
-            None => pod_name.clone(),
-        };
-        let name = MemberName(name);
-        let pod = match address {
-            Some(_) => Lookup::Unknown("externally managed".to_owned()),
-            None => self.pod(&pod_name),
-        };
-        let known = self.status.members.iter().flatten();
-        let known = known.into_iter().find(|it| it.name == name.0);
-        let answer = self.live.and_then(|it| it.members.get(&name));
+    fn row(&self, member: &assessment::Member) -> Member {
+        let pod = self.pod(&member.pod);
+        let answer = live_state(self.observed).and_then(|live| live.members.get(&member.name));
+
         let upgrade = self.status.upgrade.as_ref();
         let mut upgraded = upgrade.iter().flat_map(|it| it.members.iter().flatten());
-        let upgraded = upgraded.find(|it| it.name == name.0);
-        let (serves, why) = match answer {
-            Some(Answer::Status(status)) => self.answers(status),
-            Some(Answer::Silent(why)) => {
-                (Answered::Known(false), Some(format!("no response: {why}")))
-            }
-            None => self.health_from_status(&name, known),
-        };
-        let status = answer.and_then(Answer::status);
+        let upgraded = upgraded.find(|it| it.name == member.name.0);
+        let upgraded = upgraded.and_then(|it| it.version.as_deref());
+
+        let (serves, why) = self.health(member, answer);
         Member {
-            up: status.is_some() || serves == Answered::Known(true),
+            name: member.name.clone(),
+            pod: member.pod.clone(),
+            pod_state: self.pod_state(&member.pod, &pod),
+            role: self.role(member),
+            version: version(answer.and_then(Answer::status), upgraded, &pod),
+            serves,
+            why,
             pod_ready: match &pod {
                 Lookup::Found(pod) => Some(pod::state(pod) == PodState::Ready),
                 Lookup::Missing => Some(false),
                 Lookup::Unknown(_) => None,
             },
-            pod_state: match &pod {
-                Lookup::Found(pod) => Answered::Known(pod::state(pod).describe().to_owned()),
-                Lookup::Missing => Answered::Known("missing".to_owned()),
-                Lookup::Unknown(why) => Answered::Unknown(why.clone()),
-            },
-            role: self.role(&name, status, known),
-            version: version(status, upgraded.and_then(|it| it.version.as_deref()), &pod),
-            is_replacing: upgraded.and_then(|it| it.phase.as_deref()) == Some("Replacing")
-                && !self.is_restart_overdue(),
-            pod: pod_name,
-            name,
-            serves,
-            why,
         }
     }
 
-    fn is_restart_overdue(&self) -> bool {
-        let upgrade = self.status.upgrade.as_ref();
-        let since = upgrade.and_then(|it| it.record.as_ref()?.current.as_ref()?.since.at());
-        since.is_some_and(|it| self.now.duration_since(it) > MAX_RESTART_TIME)
+    fn has_lost_quorum(&self) -> bool {
+        self.assessed.assessment.service.has_quorum() == Some(false)
     }
 
     fn pod(&self, name: &str) -> Lookup<&Pod> {
+        if !self.has_pods {
+            return Lookup::Unknown("externally managed".to_owned());
+        }
+
         match &self.observed.pods {
             Lookup::Found(all) => {
                 let named = |it: &&Pod| it.metadata.name.as_deref() == Some(name);
@@ -167,92 +110,87 @@ impl Sources<'_> {
         }
     }
 
-    fn answers(&self, status: &Status) -> (Answered<bool>, Option<String>) {
-        let why = match (self.live.and_then(|it| it.unhealthy(status)), &status.ready) {
-            (None | Some(Unhealthy::Behind(_)), _) => return (Answered::Known(true), None),
-            (Some(Unhealthy::NotListed), _) => "no longer in the member list".to_owned(),
-            (Some(Unhealthy::Learner), _) => "still a learner".to_owned(),
-            (Some(_), Err(why)) => format!("not ready: {why}"),
-            (Some(_), Ok(())) => "no leader".to_owned(),
+    fn pod_state(&self, name: &str, pod: &Lookup<&Pod>) -> Answered<String> {
+        if let Some(problem) = self.assessed.problem(name) {
+            return Answered::Known(problem.to_string());
+        }
+        match pod {
+            Lookup::Found(pod) => Answered::Known(pod::state(pod).describe().to_owned()),
+            Lookup::Missing => Answered::Known("missing".to_owned()),
+            Lookup::Unknown(why) => Answered::Unknown(why.clone()),
+        }
+    }
+
+    /// Returns whether the member serves, and why it does not.
+    fn health(
+        &self,
+        member: &assessment::Member,
+        answer: Option<&Answer>,
+    ) -> (Answered<bool>, Option<String>) {
+        let why = match member.serves {
+            // The member's Lease outlives the quorum.
+            Some(true) if self.has_lost_quorum() => "the cluster has no quorum".to_owned(),
+            Some(true) => return (Answered::Known(true), None),
+            None => return (Answered::Unknown(describe(member.reason).to_owned()), None),
+            Some(false) => self.why_not_serving(member, answer),
         };
         (Answered::Known(false), Some(why))
     }
 
-    /// Uses the Etcd status for a member that was not queried. `Ready` is stale once the member's Lease has expired.
-    fn health_from_status(
-        &self,
-        name: &MemberName,
-        known: Option<&EtcdMember>,
-    ) -> (Answered<bool>, Option<String>) {
-        let Some(known) = known else {
-            let why = "not listed in status.members";
-            return (Answered::Unknown(why.to_owned()), None);
-        };
-        let word = known.status.as_str();
-        if word == "NotReady" {
-            return (Answered::Known(false), Some(reason(&known.reason)));
-        }
-        if word != "Ready" {
-            return (Answered::Unknown(reason(&known.reason)), None);
-        }
-        let since = self.lease_renewed_at(name);
-        let old = Thresholds::default().unknown;
-        match since {
-            Some(since)
-                if self.now.duration_since(since) > old && known.reason != "AccessDenied" =>
+    fn why_not_serving(&self, member: &assessment::Member, answer: Option<&Answer>) -> String {
+        let pod = self.assessed.pod(&member.pod);
+        let is_out_of_service = self.has_pods && pod.is_none_or(|pod| !pod.is_ready);
+
+        match answer {
+            Some(Answer::Status(status)) => self.why_unhealthy(status),
+            // The state of the pod explains more than a failed connection.
+            Some(Answer::Silent(_)) | None
+                if is_out_of_service && self.assessed.problem(&member.pod).is_some() =>
             {
-                let ago = age(Some(since), self.now);
-                let why = format!(
-                    "its Lease was last renewed {ago} ago, but the status still reports Ready"
-                );
-                (Answered::Unknown(why), None)
+                "its pod is not ready".to_owned()
             }
-            Some(_) | None => (Answered::Known(true), None),
+            Some(Answer::Silent(why)) => format!("etcd does not respond: {why}"),
+            None if is_out_of_service => "its pod is not ready".to_owned(),
+            None => describe(member.reason).to_owned(),
         }
     }
 
-    fn lease_renewed_at(&self, name: &MemberName) -> Option<Timestamp> {
-        let Lookup::Found(leases) = &self.observed.leases else {
-            return None;
-        };
-        let named = leases
-            .iter()
-            .find(|it| it.metadata.name.as_ref() == Some(&name.0));
-        renew_time(named?)
+    fn why_unhealthy(&self, status: &Status) -> String {
+        let live = self.observed.live.as_ref();
+        match (live.and_then(|live| live.unhealthy(status)), &status.ready) {
+            (Some(Unhealthy::NotListed), _) => "no longer in the member list".to_owned(),
+            (Some(Unhealthy::Learner), _) => "still a learner".to_owned(),
+            (_, Err(why)) => format!("not ready: {why}"),
+            (_, Ok(())) => "no leader".to_owned(),
+        }
     }
 
-    fn role(
-        &self,
-        name: &MemberName,
-        status: Option<&Status>,
-        known: Option<&EtcdMember>,
-    ) -> Answered<Role> {
-        if status.is_some_and(|it| it.learner) {
-            return Answered::Known(Role::Learner);
-        }
-        if let (Some(_), Some(leader)) = (status, self.live.and_then(ClusterState::leader)) {
-            let leads = leader == name;
-            return Answered::Known(if leads { Role::Leader } else { Role::Voter });
-        }
-        match known.and_then(Role::from_status) {
-            Some(role) => Answered::Known(role),
-            None => Answered::Unknown("not reported by the operator".to_owned()),
+    /// The Lease of a stopped member can still name it as the leader.
+    fn role(&self, member: &assessment::Member) -> Answered<Role> {
+        let may_lead = member.serves != Some(false) && !self.has_lost_quorum();
+
+        match member.role {
+            _ if member.reason == MemberReason::Learner => Answered::Known(Role::Learner),
+            Some(leases::Role::Leader) if may_lead => Answered::Known(Role::Leader),
+            Some(_) => Answered::Known(Role::Voter),
+            None => Answered::Unknown("the member has not reported its role".to_owned()),
         }
     }
 }
 
-/// Describes a reason in `status.members`.
-fn reason(word: &str) -> String {
-    match word {
-        "LeaseExpired" => "its Lease has expired".to_owned(),
-        "ContainersNotReady" => "its containers are not ready and its Lease has expired".to_owned(),
-        "UnknownGracePeriodExceeded" => {
-            "its Lease has expired and the grace period has ended".to_owned()
+fn describe(reason: MemberReason) -> &'static str {
+    match reason {
+        MemberReason::LeaseSucceeded | MemberReason::Serving | MemberReason::AccessDenied => {
+            "serving"
         }
-        "NotAnswering" => "no response to the operator".to_owned(),
-        "NotServing" => "reported to the operator as not serving".to_owned(),
-        "Learner" => "still a learner".to_owned(),
-        other => other.to_owned(),
+        MemberReason::LeaseExpired | MemberReason::UnknownGracePeriodExceeded => {
+            "its Lease has expired"
+        }
+        MemberReason::ContainersNotReady => "its pod is not ready, and its Lease has expired",
+        MemberReason::NotAnswering => "no response to the operator",
+        MemberReason::NotServing => "reported to the operator as not serving",
+        MemberReason::Learner => "still a learner",
+        MemberReason::NotRegistered => "it has never renewed its Lease",
     }
 }
 

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 
 use super::backups::Covered;
 use super::members::Member;
-use super::{Diagnosis, Expiry, OverallHealth, Report, Severity};
+use super::{Diagnosis, Expiry, Gap, OverallHealth, Report, Severity};
 use crate::logic::TaskRow;
 use crate::logic::age::age_of;
 use crate::logic::colour::{Colours, Tone};
@@ -32,7 +32,8 @@ impl Report {
         };
         page.line(&self.headline());
         page.findings();
-        page.gaps();
+        page.gaps("Could not be checked", &self.unknown);
+        page.gaps("Skipped optional checks", &self.skipped);
         page.members();
         page.cluster();
         page.backups();
@@ -57,7 +58,8 @@ impl Report {
             }
             OverallHealth::Healthy => format!("{namespace}/{name} is healthy: no action needed"),
             OverallHealth::Unknown => {
-                format!("{namespace}/{name}: no problems found, but some checks could not run")
+                let doubt = describe_doubt(self.planned_outage.as_deref(), &self.unknown);
+                format!("{namespace}/{name} {doubt}")
             }
             OverallHealth::Action => {
                 let counted = [Severity::Critical, Severity::Warning].map(|it| (count(it), it));
@@ -75,7 +77,7 @@ impl Report {
         };
         if self.replicas == 0 {
             message.push_str("; it is hibernated");
-        } else if !self.members_asked {
+        } else if !self.members_asked && self.planned_outage.is_none() {
             message
                 .push_str("; no member could be queried, so alarms and databases were not checked");
         }
@@ -141,10 +143,9 @@ impl Page<'_> {
         }
     }
 
-    fn gaps(&mut self) {
-        let gaps = &self.report.unknown;
+    fn gaps(&mut self, heading: &str, gaps: &[Gap]) {
         if !gaps.is_empty() {
-            self.heading("Could not be checked");
+            self.heading(heading);
         }
         for gap in gaps {
             self.line(&format!("   - {}: {}", gap.what, gap.why));
@@ -195,7 +196,7 @@ impl Page<'_> {
             }
         };
         self.fact(
-            "list from cache",
+            "consistent lists",
             &describe(&cluster.consistent_list_from_cache, list),
         );
     }
@@ -227,7 +228,7 @@ impl Page<'_> {
             (_, Answered::Known(behind)) => format!(", {behind} behind the current revision"),
             (_, Answered::Unknown(why)) => format!("; lag unknown: {why}"),
         };
-        self.fact("covered", &format!("{text}{behind}"));
+        self.fact("backed up to", &format!("{text}{behind}"));
         let ready = backups.ready.as_deref();
         self.fact(
             "on schedule",
@@ -363,6 +364,22 @@ impl Page<'_> {
                 "  {ago} ago, {}: {}: {}{times}",
                 it.object, it.reason, it.message
             ));
+        }
+    }
+}
+
+/// Completes a headline for the verdict "unknown". It starts with what is unknown, which can be an outage.
+pub(crate) fn describe_doubt(planned_outage: Option<&str>, gaps: &[Gap]) -> String {
+    match (planned_outage, gaps) {
+        (Some(cause), _) => format!("serves no clients while {cause}"),
+        (None, []) => "could not be checked".to_owned(),
+        (None, [only]) => format!("could not be checked: {}", only.what),
+        (None, [first, others @ ..]) => {
+            format!(
+                "could not be checked: {}, and {} more",
+                first.what,
+                others.len()
+            )
         }
     }
 }

@@ -4,6 +4,7 @@ use druid_api::names;
 use druid_api::own_fields::INSTALL_CRDS;
 use druid_backup_core::timeline::TimelineId;
 use druid_operator_core::ops_task::{CompactionTarget, Maintenance};
+use druid_operator_core::pods::PodProblem;
 use druid_sidecar_core::recovery::{INSTRUCTION, Order, REPORT};
 use druid_upgrade::etcd::cluster::AlarmKind;
 use druid_upgrade::etcd::links::LINK_REMEDY;
@@ -13,7 +14,7 @@ use druid_upgrade::refusal::Refusal;
 use druid_util::duration::GoDuration;
 use serde::Serialize;
 
-use super::finding::{Finding, OrderingTask, Repair};
+use super::finding::{AbsentPod, BackupFault, Finding, OrderingTask, Repair};
 
 /// One step of a remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -104,10 +105,6 @@ impl Target<'_> {
         format!("{}  # {field}", command.replace("  ", " "))
     }
 
-    fn members(self) -> String {
-        self.edit("status.members", "get -o yaml")
-    }
-
     fn reconciliation(self, verb: &str) -> Vec<Act> {
         let command = self.druid(&format!("reconciliation {verb}"), "");
         vec![run("reconcile the spec", command)]
@@ -138,11 +135,56 @@ impl Target<'_> {
         self.kubectl(&format!("describe pod {pod}"))
     }
 
-    fn down(self, pods: &[String]) -> Vec<Act> {
-        let mut all = vec![run("find the cause", self.describe(&pods.join(" ")))];
-        let logs = |pod: &String| self.kubectl(&format!("logs {pod} -c etcd --tail=50"));
-        all.extend(pods.iter().map(|pod| run("read the etcd log", logs(pod))));
-        all
+    fn logs(self, pod: &str, container: &str, flags: &str) -> String {
+        self.kubectl(&format!("logs {pod} -c {container} {flags}"))
+    }
+
+    /// Returns the steps that bring back a pod with its data.
+    fn repair_pod(self, pod: &AbsentPod) -> Vec<Act> {
+        let name = &pod.name;
+        let describe = |say: &str| run(say, self.describe(name));
+
+        match &pod.problem {
+            Some(PodProblem::OutOfMemory { container }) => self.raise_memory_limit(name, container),
+            Some(PodProblem::Failing { container, .. }) => vec![
+                run(
+                    "read why the container fails",
+                    self.logs(name, container, "--previous --tail=50"),
+                ),
+                describe("if it has no log, read the Events of the pod"),
+            ],
+            Some(PodProblem::Blocked(blocker)) => vec![describe(&blocker.remedy())],
+            Some(PodProblem::NodeLost) => vec![describe("start the node of the pod again")],
+            Some(PodProblem::NotCreated) => vec![describe("read the Events of the pod")],
+            None => vec![
+                describe("find the cause"),
+                run("read the etcd log", self.logs(name, "etcd", "--tail=50")),
+            ],
+        }
+    }
+
+    fn raise_memory_limit(self, pod: &str, container: &str) -> Vec<Act> {
+        let field = match container {
+            "etcd" => "spec.etcd.resources",
+            _ => "spec.backup.resources",
+        };
+        vec![
+            run(
+                &format!(
+                    "raise the memory limit of the container {container}; if the spec has none, a LimitRange sets it"
+                ),
+                self.edit(field, "edit"),
+            ),
+            self.restart(
+                "if you have changed only a LimitRange, recreate the pod",
+                pod,
+            ),
+        ]
+    }
+
+    fn restart(self, say: &str, pod: &str) -> Act {
+        let say = format!("{say}; this keeps its data");
+        run(&say, self.kubectl(&format!("delete pod {pod}")))
     }
 
     fn replace(self, say: &str, pod: &str) -> Act {
@@ -153,11 +195,26 @@ impl Target<'_> {
         )
     }
 
-    fn member_down(self, pod: &str, is_replaceable: bool) -> Vec<Act> {
-        let mut all = self.down(&[pod.to_owned()]);
-        let say = "if its node or its volume is lost, replace the member; this deletes its PVC";
-        all.extend(is_replaceable.then(|| self.replace(say, pod)));
+    fn member_down(self, pod: &AbsentPod, is_replaceable: bool) -> Vec<Act> {
+        let mut all = self.repair_pod(pod);
+        if pod.problem.is_none() {
+            all.push(self.restart("if etcd hangs, restart the pod", &pod.name));
+        }
+        if is_replaceable {
+            let say = "only if its node or its volume will not return, replace the member; this deletes its PVC";
+            all.push(self.replace(say, &pod.name));
+        }
         all
+    }
+
+    fn unresponsive_sidecar(self, pod: &str) -> Vec<Act> {
+        vec![
+            run(
+                "read the sidecar log",
+                self.logs(pod, "backup-restore", "--tail=50"),
+            ),
+            self.restart("restart the pod while all other members serve", pod),
+        ]
     }
 
     fn diverged(self, pods: &[String]) -> Vec<Act> {
@@ -243,8 +300,8 @@ impl Target<'_> {
         vec![
             only("do not delete any PVC: one of them holds the data"),
             run(
-                "find the member that belongs to another cluster",
-                self.members(),
+                "find the member that belongs to another cluster; each holder is MEMBER_ID:CLUSTER_ID:ROLE",
+                self.kubectl(&format!("get leases -l {}={}", names::PART_OF, self.name)),
             ),
         ]
     }
@@ -262,30 +319,31 @@ impl Target<'_> {
         ]
     }
 
-    fn quorum(self, down: &[String], members: usize) -> Vec<Act> {
+    fn quorum(self, down: &[AbsentPod], may_recover: bool) -> Vec<Act> {
         let mut all = vec![only(
             "do not delete any PVC. First try to start a majority of the pods (check nodes, images and Secrets), \
              which loses no data",
         )];
-        if !down.is_empty() {
-            all.extend(self.down(down));
-        }
-        // The operator rejects the recovery of a single member, which restores its backup automatically.
-        if members == 1 {
-            return all;
-        }
-        all.push(run( "only if a majority has permanently lost its data: recover from the most up-to-date member, or from the \
-             backup if it is newer",
-            self.druid("recover", "--confirm --wait"),
-        ));
+        all.extend(down.iter().flat_map(|pod| self.repair_pod(pod)));
+
+        all.push(if may_recover {
+            run(
+                "only if a majority has permanently lost its data: recover from the most up-to-date member, or from the \
+                 backup if it is newer",
+                self.druid("recover", "--confirm --wait"),
+            )
+        } else {
+            only("no data is known to be lost; if the members cannot be started, follow docs/runbooks/quorum-loss.md")
+        });
         all
     }
 
     /// Another recovery would only wait for the running task.
-    fn quorum_during_task(self, down: &[String]) -> Vec<Act> {
+    fn quorum_during_task(self, down: &[AbsentPod]) -> Vec<Act> {
         let mut all = vec![self.follow_tasks("do not delete any pod or PVC; follow the task")];
         if !down.is_empty() {
-            let describe = self.describe(&down.join(" "));
+            let pods: Vec<_> = down.iter().map(|pod| pod.name.as_str()).collect();
+            let describe = self.describe(&pods.join(" "));
             all.push(run(
                 "if the task makes no progress, find the cause",
                 describe,
@@ -306,11 +364,59 @@ impl Target<'_> {
         )]
     }
 
-    fn secret(self, secret: &str) -> Vec<Act> {
-        vec![run(
-            "recreate the Secret under the same name, and do not restart any pod until it exists",
-            self.kubectl(&format!("get secret {secret}")),
-        )]
+    fn secret(self, secret: &str, holds_backup_key: bool) -> Vec<Act> {
+        let say = if holds_backup_key {
+            "recreate the Secret with the same name and the same key, because a new key cannot decrypt the existing \
+             backups; do not restart any pod until it exists"
+        } else {
+            "recreate the Secret under the same name, and do not restart any pod until it exists"
+        };
+        vec![run(say, self.kubectl(&format!("get secret {secret}")))]
+    }
+
+    /// Kubernetes cannot cancel a deletion.
+    fn recreate_secret(self, secret: &str) -> Vec<Act> {
+        let save = self.kubectl(&format!("get secret {secret} -o json"));
+        let release = format!(
+            r#"patch secret {secret} --type merge -p '{{"metadata":{{"finalizers":null}}}}'"#
+        );
+        vec![
+            run(
+                "save the Secret; protect that file, and delete it afterwards",
+                format!("{save} > {secret}.json"),
+            ),
+            run("complete the deletion", self.kubectl(&release)),
+            run(
+                "create the Secret again",
+                format!("kubectl create -f {secret}.json"),
+            ),
+        ]
+    }
+
+    fn missing_key(self) -> Vec<Act> {
+        vec![
+            run(
+                "add the previous key to the Secret under another name, and keep the current key",
+                self.edit("spec.backup.encryption.secretRef", "get -o yaml"),
+            ),
+            run(
+                "only if that key is lost, delete these snapshots from the store; to list them",
+                self.druid("backups", "--all"),
+            ),
+        ]
+    }
+
+    fn failing_backups(self) -> Vec<Act> {
+        vec![
+            run(
+                "fix the reported error in the store or in its Secret; the sidecar retries automatically",
+                self.edit("spec.backup.store", "get -o yaml"),
+            ),
+            run(
+                "then confirm the fix",
+                self.druid("snapshot", "--full --wait"),
+            ),
+        ]
     }
 
     fn sidecar_logs(self) -> String {
@@ -358,7 +464,7 @@ impl Target<'_> {
             },
             run(
                 "or delete the task",
-                self.kubectl(&format!("delete eot {name}")),
+                self.kubectl(&format!("delete etcdopstask {name}")),
             ),
         ]
     }
@@ -368,7 +474,7 @@ impl Target<'_> {
             (OrderingTask::UnderWay(_), _) => vec![self.follow_tasks("follow the progress")],
             (OrderingTask::Over(task), Order::Hold) => vec![run(
                 "delete the task, so that the members start with their existing data",
-                self.kubectl(&format!("delete eot {task}")),
+                self.kubectl(&format!("delete etcdopstask {task}")),
             )],
             (OrderingTask::Gone, Order::Hold) => {
                 vec![self.remove_instruction(
@@ -456,7 +562,7 @@ impl Finding {
     pub(super) fn remedy(&self, of: Target<'_>) -> Vec<Act> {
         match self {
             Self::QuorumLost { down, running_task: Some(_), .. } => of.quorum_during_task(down),
-            Self::QuorumLost { down, wanted, .. } => of.quorum(down, *wanted),
+            Self::QuorumLost { down, may_recover, .. } => of.quorum(down, *may_recover),
             Self::MemberNotStarted(_) => vec![run("apply the reported remedy; if the pod runs, its sidecar logs have details", of.sidecar_logs())],
             Self::Corrupt => of.diverged(&["POD".to_owned()]),
             Self::MemberCorrupt { repair, may_halt_upgrade, .. } => of.corrupt(repair, *may_halt_upgrade),
@@ -474,7 +580,11 @@ impl Finding {
             | Self::NoCertificate { secret, key } => of.certificate(secret, key),
             Self::TlsHandshakeFailed(_) => vec![run("check the TLS Secrets", of.edit("spec.etcd", "get -o yaml"))],
             Self::AuthenticationNotReady(_) => vec![run("follow the message, and docs/guides/authentication.md", of.edit("spec.auth", "edit"))],
-            Self::SecretMissing(secret) => of.secret(secret),
+            Self::SecretMissing { secret, holds_backup_key } => of.secret(secret, *holds_backup_key),
+            Self::SecretTerminating { secret, .. } => of.recreate_secret(secret),
+            Self::BackupNotRestorable(_) => of.snapshot("take a full snapshot now, which starts a new chain"),
+            Self::BackupKeyMissing { .. } => of.missing_key(),
+            Self::BackupOld { cause: BackupFault::Failing(_), quorate: true } => of.failing_backups(),
             Self::BackupOld { quorate: true, .. } => of.snapshot("take a full snapshot now"),
             Self::BackupOld { quorate: false, .. } => of.snapshot("take a full snapshot as soon as quorum is restored"),
             Self::RestoreTestFailed(_) => vec![run("take a full snapshot and test it", of.druid("verify", "--full --wait"))],
@@ -483,11 +593,13 @@ impl Finding {
             Self::SecondaryBackupFailing(_) => vec![run("fix the cause; the sidecar retries the copy", of.edit("spec.backup.secondaryStore", "edit"))],
             Self::VolumeTooSmall(_) => vec![run("expand the volumes", of.edit("spec.storageCapacity", "edit"))],
             Self::MemberDown { pod, is_replaceable, .. } => of.member_down(pod, *is_replaceable),
-            Self::JoinBlocked { blocker, .. } => vec![of.replace("start that pod, or replace its member", blocker)],
+            Self::JoinBlocked { blocker, is_replaceable, .. } => of.member_down(blocker, *is_replaceable),
             Self::LocalStoreOnSeveralNodes(risk) | Self::StoreWithoutProvider(risk) => vec![run(&risk.remedy(), of.edit("spec.backup.store", "edit"))],
             Self::VersionEndOfLife(risk) => vec![run(&risk.remedy(), of.edit("spec.upgrade.version", "edit"))],
             Self::QuorumOnOneNode(risk) => vec![run(&risk.remedy(), of.edit("spec.schedulingConstraints", "edit"))],
-            Self::PodNotReady { pod, .. } => vec![run("find the cause", of.describe(pod))],
+            Self::PodNotReady(pod) => of.repair_pod(pod),
+            Self::SidecarUnresponsive { pod } => of.unresponsive_sidecar(pod),
+            Self::OperationInProgress { .. } => vec![run("no action needed; follow the progress", of.druid("status", ""))],
             Self::Stalled(_) => vec![run(
                 "remove the cause, or revert the last change of the spec; the operator then continues",
                 of.edit("status.conditions", "get -o yaml"),
@@ -530,7 +642,7 @@ impl Finding {
             Self::FieldsPruned(_) => vec![run("install druid's CRDs, then apply the manifest again", INSTALL_CRDS.to_owned())],
             Self::CrdPrunesFields(_) => vec![run("to use these fields, install druid's CRDs; gardenlet would revert that", INSTALL_CRDS.to_owned())],
             Self::CertificateName { .. } => vec![only("issue the certificate again with that DNS name, in the same Secret")],
-            Self::NoPodReady => vec![run("if the cluster is not just starting, find the cause", of.describe(&format!("-l {}={}", names::PART_OF, of.name))), run("if the pods run, their sidecars log why etcd has not started", of.sidecar_logs())],
+            Self::NoPodReady => vec![run("find the cause", of.describe(&format!("-l {}={}", names::PART_OF, of.name))), run("if the pods run, read the logs of their sidecars", of.sidecar_logs())],
             Self::Deleting => vec![only("if the deletion does not complete, check that the operator is running")],
             Self::Suspended => of.reconciliation("resume"),
             Self::NotReconciled => of.reconciliation("trigger"),

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use druid_api::{EtcdOpsTask, Time};
-use druid_operator_core::ops_task::State;
+use druid_operator_core::ops_task::{State, Task, unresolved_failures};
+use druid_operator_core::status::Lookup;
+use druid_operator_core::status::operation::error_cause;
 use druid_upgrade::etcd::cluster::Answered;
 use jiff::{SignedDuration, Timestamp};
 
@@ -11,7 +13,8 @@ use super::DoctorInputs;
 use super::finding::{EvidenceSource, Finding};
 use crate::logic::TaskRow;
 
-const MAX_UNPROCESSED_AGE: SignedDuration = SignedDuration::from_mins(1);
+/// An operator has started on a new object within this time.
+pub(super) const MAX_UNPROCESSED_AGE: SignedDuration = SignedDuration::from_mins(1);
 
 /// Returns the Etcd's tasks, oldest first.
 pub(super) fn tasks(observed: &DoctorInputs, etcd: &str) -> Answered<Vec<TaskRow>> {
@@ -24,46 +27,47 @@ pub(super) fn tasks(observed: &DoctorInputs, etcd: &str) -> Answered<Vec<TaskRow
     }
 }
 
-/// Reports the latest failure of each kind, unless a later task succeeded, and tasks that no operator has processed.
-pub(super) fn findings(rows: &[TaskRow], now: Timestamp) -> Vec<(Finding, EvidenceSource)> {
-    let mut settled = BTreeSet::new();
+/// Reports the latest unresolved failure of each kind, and tasks that no operator has processed.
+pub(super) fn findings(
+    observed: &DoctorInputs,
+    rows: &[TaskRow],
+    now: Timestamp,
+) -> Vec<(Finding, EvidenceSource)> {
+    let tasks: Vec<Task> = match &observed.tasks {
+        Lookup::Found(all) => all.iter().map(Task::of).collect(),
+        Lookup::Missing | Lookup::Unknown(_) => Vec::new(),
+    };
+    let unresolved: BTreeSet<_> = unresolved_failures(&tasks).map(|task| &task.name).collect();
+
+    let mut reported_kinds = BTreeSet::new();
     let mut found = Vec::new();
     for row in rows.iter().rev() {
-        let state = row.state.as_deref().and_then(State::parse);
-        match state {
-            Some(State::Failed | State::Rejected) if settled.insert(row.kind) => {
-                let finding = Finding::TaskFailed {
-                    name: row.name.clone(),
-                    kind: row.kind,
-                    maintenance: row.maintenance.clone(),
-                    state: row.state.clone().unwrap_or_default().to_lowercase(),
-                    says: row
-                        .errors
-                        .last()
-                        .map_or(&row.says, |it| &it.description)
-                        .clone(),
-                };
-                found.push((finding, EvidenceSource::Task(row.name.clone())));
-            }
-            Some(State::Succeeded) => {
-                settled.insert(row.kind);
-            }
-            None if is_old(row, now) => {
-                let says = format!("EtcdOpsTask {} has not been processed", row.name);
-                let how = EvidenceSource::Task(row.name.clone());
-                found.push((Finding::OperatorSilent(says), how));
-            }
-            Some(State::Failed | State::Rejected | State::Pending | State::InProgress) | None => {}
+        let evidence = EvidenceSource::Task(row.name.clone());
+        if unresolved.contains(&row.name) && reported_kinds.insert(row.kind) {
+            found.push((failure(row), evidence));
+        } else if row.state.is_none() && is_old(row, now) {
+            let says = format!("EtcdOpsTask {} has not been processed", row.name);
+            found.push((Finding::OperatorSilent(says), evidence));
         }
     }
     found
 }
 
-/// Returns whether a task that defragments the members is in progress.
-pub(super) fn is_defragmenting(tasks: &Answered<Vec<TaskRow>>) -> bool {
-    in_progress(tasks)
-        .filter_map(|row| row.maintenance.as_ref())
-        .any(|maintenance| maintenance.defragment)
+fn failure(row: &TaskRow) -> Finding {
+    let state = row.state.as_deref().unwrap_or_default();
+    let says = row
+        .errors
+        .last()
+        .map_or(&row.says, |error| &error.description);
+
+    Finding::TaskFailed {
+        name: row.name.clone(),
+        kind: row.kind,
+        maintenance: row.maintenance.clone(),
+        is_harmless: State::parse(state) == Some(State::Rejected) && row.stops_cluster,
+        state: state.to_lowercase(),
+        says: error_cause(says).to_owned(),
+    }
 }
 
 /// Returns the name of the restore or recovery task that is in progress.

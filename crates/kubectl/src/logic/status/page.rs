@@ -8,8 +8,8 @@ use jiff::Timestamp;
 use super::{MemberStatus, Operation, StatusReport};
 use crate::logic::age::age_of;
 use crate::logic::colour::{Colours, Tone};
-use crate::logic::doctor::page::describe;
-use crate::logic::doctor::{Member, OverallHealth};
+use crate::logic::doctor::page::{describe, describe_doubt};
+use crate::logic::doctor::{Gap, Member, OverallHealth};
 use crate::logic::fields::{abbreviate, add_field, add_unwrapped_field};
 use crate::logic::table::{Cell, lines};
 
@@ -46,6 +46,9 @@ impl StatusReport {
             text.add("");
             self.add_problems(&mut text);
         }
+        if !self.skipped.is_empty() {
+            add_field(&mut text, "Skipped", &list_checks(&self.skipped));
+        }
         text
     }
 
@@ -56,7 +59,7 @@ impl StatusReport {
             (OverallHealth::Action, false) => "needs attention",
             (OverallHealth::Healthy, false) => "is healthy",
             (OverallHealth::Unknown, false) => {
-                "has no known problem, but some checks could not run"
+                &describe_doubt(self.planned_outage.as_deref(), &self.unknown)
             }
         };
         let tone = match self.verdict {
@@ -102,7 +105,7 @@ impl StatusReport {
                 format!("yes, at revision {revision}")
             }
             (Answered::Known(true), Answered::Unknown(why)) => {
-                format!("yes, according to the operator; {why}")
+                format!("yes, according to the pods and Leases; {why}")
             }
             (Answered::Known(false), _) => "lost".to_owned(),
             (Answered::Unknown(why), _) => format!("unknown: {why}"),
@@ -131,23 +134,26 @@ impl StatusReport {
             add_field(
                 text,
                 "Problem",
-                &abbreviate(&format!("{}: {}", problem.code, problem.what)),
+                &format!("{}: {}", problem.code, problem.what),
             );
         }
         add_omitted(text, self.problems.len(), MAX_PROBLEMS);
 
         if !self.unknown.is_empty() {
-            let checks: Vec<&str> = self.unknown.iter().map(|gap| gap.what.as_str()).collect();
-            add_field(text, "Not checked", &abbreviate(&checks.join("; ")));
+            add_field(text, "Not checked", &list_checks(&self.unknown));
         }
 
-        // `doctor` does not report a gap in the snapshot chain.
         let target = format!("{} -n {}", self.name, self.namespace);
         add_unwrapped_field(text, "Diagnose", &format!("kubectl druid doctor {target}"));
         if self.backups.store.is_some() && self.backups.blocker.is_some() {
             add_unwrapped_field(text, "", &format!("kubectl druid backups {target}"));
         }
     }
+}
+
+fn list_checks(gaps: &[Gap]) -> String {
+    let checks: Vec<&str> = gaps.iter().map(|gap| gap.what.as_str()).collect();
+    abbreviate(&checks.join("; "))
 }
 
 fn add_omitted(text: &mut Lines, total: usize, limit: usize) {

@@ -23,7 +23,11 @@ fn diagnose_with(etcd: Value, corrupt: &[ScanReport]) -> Report {
     let standing = json!({ "timeline": "2-9f3c01ab", "reason": "Restore" });
     leases[0]["metadata"]["annotations"][STANDING] = json!(standing.to_string());
     for (ordinal, report) in corrupt.iter().enumerate() {
-        annotate(&mut leases[ordinal], &ScanReport::patch(Some(report)));
+        let report = ScanReport {
+            member: MemberId(ordinal as u64 + 1),
+            ..report.clone()
+        };
+        annotate(&mut leases[ordinal], &ScanReport::patch(Some(&report)));
     }
 
     let seen = DoctorInputs {

@@ -3,6 +3,7 @@
 use druid_backup_core::catalog::{Catalog, Detail};
 use druid_backup_core::listing::Listing;
 use druid_backup_core::names::Prefix;
+use druid_backup_core::restorable::ReadSoFar;
 use druid_kubectl::logic::backups::{BackupsReport, NoCatalog, spec_for_listing};
 use druid_kubectl::logic::status::StatusReport;
 
@@ -23,13 +24,18 @@ fn chain(base: i64, deltas: i64, end: Timestamp) -> Vec<String> {
     keys
 }
 
-fn catalog(keys: &[String], detail: Detail) -> Catalog {
+pub(super) fn catalog(keys: &[String], detail: Detail) -> Catalog {
     let objects = keys.iter().map(|key| (key.as_str(), Some(MIB)));
     let listing = Listing::read(&Prefix::parse("p").unwrap(), objects);
-    Catalog::new(&listing, listing.timelines().default_for(None), detail)
+    Catalog::new(
+        &listing,
+        &ReadSoFar::default(),
+        listing.timelines().default_for(None),
+        detail,
+    )
 }
 
-fn intact() -> Catalog {
+pub(super) fn intact() -> Catalog {
     catalog(&chain(103_988, 100, ago(41)), Detail::Summary)
 }
 
@@ -66,8 +72,10 @@ fn edited(inputs: DoctorInputs, edit: impl FnOnce(&mut Value)) -> DoctorInputs {
     }
 }
 
+/// The problems come last, and may exceed the screen, because their causes must be complete.
 fn assert_fits_one_screen(page: &str) {
-    assert!(page.lines().count() < 24, "{page}");
+    let before_problems = page.lines().take_while(|line| !line.starts_with("Problem"));
+    assert!(before_problems.count() < 24, "{page}");
     assert!(
         page.lines().all(|line| line.chars().count() <= 80),
         "{page}"
@@ -98,7 +106,7 @@ fn status_fits_one_screen_in_each_state() {
     with_gap.remove(50);
 
     let mut pages = Vec::new();
-    for (inputs, response) in [
+    for (mut inputs, response) in [
         (responding(), Ok(intact())),
         (halted(), Ok(intact())),
         (quorumless(), Ok(intact())),
@@ -111,8 +119,8 @@ fn status_fits_one_screen_in_each_state() {
             Err(NoCatalog::QueryFailed("main-2: forbidden".to_owned())),
         ),
     ] {
-        let catalog = spec_for_listing(&inputs.etcd).and(response);
-        let page = StatusReport::new(&inputs, &catalog, now()).text(now(), Colours::Off);
+        inputs.catalog = spec_for_listing(&inputs.etcd).and(response);
+        let page = StatusReport::new(&inputs, now()).text(now(), Colours::Off);
         assert_fits_one_screen(&page);
         pages.push(page.to_string());
     }
@@ -124,7 +132,13 @@ fn json_fields_are_stable() {
     let inputs = responding();
     let catalog = Ok(catalog(&chain(104_978, 1, ago(41)), Detail::EachSnapshot));
 
-    let status = StatusReport::new(&inputs, &catalog, now());
+    let status = StatusReport::new(
+        &DoctorInputs {
+            catalog: catalog.clone(),
+            ..responding()
+        },
+        now(),
+    );
     golden("status.json", &format!("{:#}\n", json!(status)));
 
     let backups = BackupsReport::new(&inputs.etcd, &inputs.leases, catalog, now());
@@ -145,7 +159,7 @@ fn work_without_a_task_is_an_operation() {
         "status": { "phase": "Running" },
     }]));
 
-    let report = StatusReport::new(&inputs, &Ok(intact()), now());
+    let report = StatusReport::new(&inputs, now());
     let kinds: Vec<_> = report
         .operations
         .iter()

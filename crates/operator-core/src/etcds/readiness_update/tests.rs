@@ -83,7 +83,11 @@ fn restarted(members: &[(State, bool)], leader: usize, target: &MemberTemplate) 
         });
     let members: Vec<_> = members.collect();
     let now = Timestamp::constant(NOW, 0);
-    match readiness_step(&members, target, SignedDuration::from_mins(1), now)? {
+    let ages = LeaseAges {
+        clocks: &LeaseClocks::default(),
+        thresholds: Thresholds::default(),
+    };
+    match readiness_step(&members, target, ages, now)? {
         ReadinessStep::Restart(pod) => pod.metadata.name.as_ref()?.parse().ok(),
         ReadinessStep::Done | ReadinessStep::Wait(_) => None,
     }

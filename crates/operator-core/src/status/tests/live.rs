@@ -1,6 +1,8 @@
 //! Tests that the members' responses take precedence over their Leases.
 
 use super::*;
+use crate::arbiter::Activity;
+use crate::assessment::RunningTask;
 
 fn serving(ordinal: u64) -> Answer {
     Answer::Status(answer(ordinal))
@@ -175,7 +177,7 @@ fn pod_readiness_decides_if_no_member_responds() {
     assert_eq!(reasons(&reported), [("Ready", "LeaseSucceeded"); 3]);
     assert_eq!(condition(&reported, Kind::Ready).0, "True");
     for pod in ["e-0", "e-1"] {
-        inputs.pods.get_mut(pod).unwrap().containers_ready = false;
+        inputs.pods.get_mut(pod).unwrap().is_ready = false;
     }
     let reported = status(&inputs, at(1)).status;
     assert_eq!(
@@ -191,7 +193,7 @@ fn crashed_sidecars_of_unreachable_members_are_no_quorum_loss() {
         let mut inputs = was_ready();
         inputs.live = Some(live([silent(), silent(), silent()]));
         for pod in inputs.pods.values_mut() {
-            pod.containers_ready = false;
+            pod.is_ready = false;
             pod.is_etcd_ready = is_etcd_ready;
         }
         let reported = status(&inputs, at(10)).status;
@@ -205,7 +207,7 @@ fn members_that_wait_for_authentication_do_not_make_the_etcd_ready() {
     inputs.requires_authentication = true;
     inputs.live = Some(live([serving(0), serving(1), serving(2)]));
     for pod in inputs.pods.values_mut() {
-        pod.containers_ready = false;
+        pod.is_ready = false;
     }
     inputs.previous = status(&inputs, at(1)).status;
     for kind in [Kind::Ready, Kind::AllMembersReady] {
@@ -213,7 +215,7 @@ fn members_that_wait_for_authentication_do_not_make_the_etcd_ready() {
         assert_eq!(condition(&inputs.previous, kind), pending);
     }
 
-    inputs.pods.get_mut("e-0").unwrap().containers_ready = true;
+    inputs.pods.get_mut("e-0").unwrap().is_ready = true;
     let reported = status(&inputs, at(2)).status;
     assert_eq!(condition(&reported, Kind::Ready), ("True", "Quorate"));
 }
@@ -243,4 +245,63 @@ fn old_version_is_reported_until_the_last_member_runs_the_new_one() {
     inputs.replicas = 0;
     let hibernated = status(&inputs, at(0)).status;
     assert_eq!(hibernated.version.as_deref(), Some("3.5.27"));
+}
+
+#[test]
+fn quorum_without_a_ready_pod_is_an_outage_unless_the_cluster_is_starting() {
+    for (mut inputs, expected) in [
+        (was_ready(), ("False", "PodsNotReady")),
+        (inputs(), ("Unknown", "PodsStarting")),
+    ] {
+        inputs.live = Some(live([serving(0), serving(1), serving(2)]));
+        inputs
+            .pods
+            .values_mut()
+            .for_each(|pod| pod.is_ready = false);
+
+        inputs.previous = status(&inputs, at(10)).status;
+        assert_eq!(condition(&inputs.previous, Kind::Ready), expected);
+        let later = status(&inputs, at(130)).status;
+        assert_eq!(condition(&later, Kind::Ready), ("False", "PodsNotReady"));
+    }
+}
+
+#[test]
+fn only_running_members_can_belong_to_different_clusters() {
+    let mismatch = |response: Answer, is_ready| {
+        let mut inputs = was_ready();
+        inputs.live = Some(live([serving(0), serving(1), response]));
+        inputs.pods.get_mut("e-2").unwrap().is_ready = is_ready;
+        let lease = inputs.leases.get_mut(&MemberName("e-2".to_owned()));
+        lease.unwrap().holder = Some("a2:c2:Leader".to_owned());
+
+        let reported = status(&inputs, at(10)).status;
+        condition(&reported, Kind::ClusterIdMismatch).0 == "True"
+    };
+
+    assert!(mismatch(serving(2), true));
+    assert!(mismatch(silent(), true));
+    // A restore has stopped the member, or it has joined under a new ID.
+    assert!(!mismatch(silent(), false));
+    assert!(!mismatch(serving(7), true));
+}
+
+#[test]
+fn etcd_stays_ready_while_a_defragmentation_takes_one_pod_out_of_the_service() {
+    for (activity, expected) in [(Activity::Maintenance, true), (Activity::Snapshot, false)] {
+        let mut inputs = was_ready();
+        inputs.live = Some(live([serving(0), serving(1), silent()]));
+        set(&mut inputs).ready = 2;
+        let pod = inputs.pods.get_mut("e-2").unwrap();
+        pod.is_ready = false;
+        pod.has_been_ready = true;
+        inputs.running_tasks = vec![RunningTask {
+            name: "t".to_owned(),
+            activity,
+            since: at(0),
+            replaced_member: None,
+        }];
+
+        assert_eq!(status(&inputs, at(10)).status.ready, Some(expected));
+    }
 }

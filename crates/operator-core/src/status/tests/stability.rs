@@ -34,6 +34,7 @@ fn a_lease() -> impl Strategy<Value = Option<MemberLease>> {
         start: None,
         standing: None,
         backup_failure: None,
+        is_failure_lasting: false,
         restore: None,
         loss: None,
         corruption: None,
@@ -43,13 +44,14 @@ fn a_lease() -> impl Strategy<Value = Option<MemberLease>> {
     }))
 }
 
-fn a_pod() -> impl Strategy<Value = Option<Pod>> {
+fn a_pod() -> impl Strategy<Value = Option<PodFacts>> {
     let pod = (option::of("r[12]"), any::<bool>());
-    option::of(pod.prop_map(|(revision, containers_ready)| Pod {
+    option::of(pod.prop_map(|(revision, is_ready)| PodFacts {
         revision,
-        containers_ready,
-        is_etcd_ready: containers_ready,
+        is_ready,
+        is_etcd_ready: is_ready,
         is_scheduled: true,
+        ..PodFacts::default()
     }))
 }
 
@@ -235,7 +237,7 @@ proptest! {
         let other = StatusInputs { previous: other, ..inputs.clone() };
         let [mut one, mut two] = [&inputs, &other].map(|inputs| without_times(&status(inputs, at(0)).status));
         // The previous status only determines how long a cluster without a ready pod has been starting.
-        let is_down = !inputs.pods.values().any(|it| it.containers_ready);
+        let is_down = !inputs.pods.values().any(|it| it.is_ready);
         let is_starting = |it: &Condition| {
             it.reason == "QuorumNotFormed" || is_down && it.kind == "Ready" && it.status == "Unknown"
         };

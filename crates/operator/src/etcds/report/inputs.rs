@@ -4,34 +4,20 @@ use std::collections::BTreeMap;
 
 use druid_api::EtcdStatus;
 use druid_api::conditions::remove_default;
-use druid_backup_core::snapshotter::Schedule;
 use druid_common::clock::now;
 use druid_common::schedule::CronSchedule;
-use druid_operator_core::etcds::{Process, may_vote, process};
-use druid_operator_core::leases::renew_time;
+use druid_operator_core::assessment::{Backup, RunningTask};
+use druid_operator_core::etcds::{Process, process};
+use druid_operator_core::leases::{LeaseClocks, MemberLease};
+use druid_operator_core::pods::PodFacts;
 use druid_operator_core::render::has_source_store;
-use druid_operator_core::status::{
-    Backup, BackupPlan, LeaseClocks, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet,
-    StatusInputs,
-};
-use druid_sidecar_core::auth::AuthReport;
-use druid_sidecar_core::backup_report::{FAILURE, RestoreReport, standing};
-use druid_sidecar_core::corruption::CorruptionReport;
-use druid_sidecar_core::data_loss::LossReport;
-use druid_sidecar_core::lease::START;
+use druid_operator_core::status::{Lookup, StatefulSet, StatusInputs};
 use druid_upgrade::etcd::cluster::Answered;
-use druid_upgrade::etcd::member::MemberName;
-use jiff::SignedDuration;
 use k8s_openapi::api::coordination::v1::Lease;
-use kube::ResourceExt as _;
 
-use crate::etcds::observe::objects::revision;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::progress::Progress;
 use crate::etcds::plan::version::is_changing_version;
-
-/// The default of the sidecar's `--etcd-snapshot-timeout`.
-const DEFAULT_SNAPSHOT_TIMEOUT: SignedDuration = SignedDuration::from_mins(15);
 
 pub(crate) fn status_inputs(
     view: &EtcdView<'_>,
@@ -40,40 +26,9 @@ pub(crate) fn status_inputs(
     progress: Progress<'_>,
 ) -> StatusInputs {
     let (spec, replicas) = (&view.desired.spec, remaining_members(view));
-    let find = |name: &str| leases.iter().find(|it| it.name_any() == name);
-    let members = (0..replicas).filter_map(|ordinal| {
-        let name = spec.member(ordinal);
-        let mut known = member_lease(find(&name)?);
-        known.renewed = known.renewed.map(|it| clocks.local_time(&name, it));
-        Some((MemberName(name), known))
-    });
-    let snapshot = |name: String| {
-        let lease = find(&name)?;
-        Some(SnapshotLease {
-            created: lease.creation_timestamp()?.0,
-            renewed: renew_time(lease).map(|at| clocks.local_time(&name, at)),
-        })
-    };
-    let sidecar = spec.pods.as_ref().ok().map(|it| &it.sidecar);
-    let duration = |it: druid_util::duration::GoDuration| {
-        SignedDuration::try_from(it.0).unwrap_or(SignedDuration::MAX)
-    };
-    let schedule = sidecar.and_then(|it| it.full_snapshot_schedule.as_deref());
-    let schedule = schedule.and_then(|it| CronSchedule::parse(it, now()).ok());
-    let plan = BackupPlan {
-        delta_period: sidecar
-            .and_then(|it| it.delta_snapshot_period)
-            .map(duration),
-        schedule: schedule.as_ref().map(|it| it as &dyn Schedule),
-        timeout: sidecar
-            .and_then(|it| it.snapshot_timeout)
-            .map_or(DEFAULT_SNAPSHOT_TIMEOUT, duration),
-    };
-    let store = spec.pods.as_ref().ok().and_then(|it| it.store.as_ref());
-    let backup = store.map(|_| {
-        let full = snapshot(spec.identity.full_snapshot_lease());
-        Backup::new(&plan, full, snapshot(spec.identity.delta_snapshot_lease()))
-    });
+    let parse_schedule = |text: &str| CronSchedule::parse(text, now()).ok();
+    let holder = view.state.grants.holder();
+
     // A Lease outlives its pod by a minute, so Leases alone decide only for members that the operator does not
     // query.
     let objects = &view.observed.objects;
@@ -93,14 +48,15 @@ pub(crate) fn status_inputs(
         version_change_pending: is_changing_version(view),
         requires_authentication: spec.auth.as_ref().is_some_and(|it| it.is_enabled),
         runtime_components: spec.runtime_components,
-        backup,
-        leases: members.collect(),
+        backup: Backup::from_leases(spec, leases, clocks, parse_schedule),
+        leases: MemberLease::parse_all(spec, replicas, leases, clocks),
         stateful_set: stateful_set_inputs(view),
         pods: pod_inputs(view),
         pod_blockers: view.observed.pod_blockers.clone(),
         claims: view.observed.claims.clone(),
         live: is_surveyed.then(|| view.observed.survey.etcd.clone()),
         thresholds: view.settings.config.thresholds,
+        running_tasks: Vec::from_iter(holder.and_then(RunningTask::from_claim)),
         restore_bump: view.state.restore_bump,
         previous: previous_status(view),
     }
@@ -165,33 +121,8 @@ fn stateful_set_inputs(view: &EtcdView<'_>) -> Lookup<StatefulSet> {
     })
 }
 
-fn pod_inputs(view: &EtcdView<'_>) -> BTreeMap<String, Pod> {
-    let all = view.observed.objects.pods.iter().map(|(name, pod)| {
-        let conditions = pod.status.as_ref().and_then(|it| it.conditions.as_ref());
-        let mut conditions = conditions.into_iter().flatten();
-        let known = Pod {
-            revision: revision(pod).map(str::to_owned),
-            is_scheduled: pod.spec.as_ref().is_some_and(|it| it.node_name.is_some()),
-            is_etcd_ready: may_vote(pod),
-            containers_ready: conditions
-                .any(|it| it.type_ == "ContainersReady" && it.status == "True"),
-        };
-        (name.clone(), known)
-    });
-    all.collect()
-}
-
-fn member_lease(lease: &Lease) -> MemberLease {
-    let (annotations, spec) = (lease.annotations(), lease.spec.clone().unwrap_or_default());
-    MemberLease {
-        start: annotations.get(START).cloned(),
-        backup_failure: annotations.get(FAILURE).cloned(),
-        standing: standing(annotations),
-        restore: RestoreReport::of(annotations),
-        loss: LossReport::from_annotations(annotations),
-        corruption: CorruptionReport::from_annotations(annotations),
-        auth: AuthReport::from_annotations(annotations),
-        holder: spec.holder_identity,
-        renewed: renew_time(lease),
-    }
+fn pod_inputs(view: &EtcdView<'_>) -> BTreeMap<String, PodFacts> {
+    let pods = view.observed.objects.pods.iter();
+    pods.map(|(name, pod)| (name.clone(), PodFacts::from_pod(pod, now())))
+        .collect()
 }

@@ -66,7 +66,7 @@ impl Simulation {
         its.map(|(_, it)| it.version).collect()
     }
 
-    fn get(&self, kind: &str, name: &str) -> Value {
+    pub(super) fn get(&self, kind: &str, name: &str) -> Value {
         self.cluster()
             .server
             .get(kind, name)

@@ -1,6 +1,7 @@
 //! Simulates Kubernetes and etcd: pod creation, member startup, leader election, the cluster version and snapshots.
 
 mod attempts;
+mod backups;
 mod drain;
 mod kubelet;
 mod links;
@@ -16,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use druid_api::TaskSnapshot;
 use druid_etcd::observe::Survey;
 use druid_operator_core::etcds::{BASE, NEXT};
+use druid_operator_core::render::Spec;
 use druid_operator_core::render::{HostPaths, NetworkPolicies};
 use druid_operator_core::rollout::Policy;
 use druid_sidecar_core::lease::LEAVES;
@@ -33,6 +35,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+pub(super) use self::backups::Backups;
 pub(super) use self::kubelet::Node;
 use self::registry::{Registry, version};
 use super::server::{Request, Server};
@@ -115,6 +118,22 @@ impl Member {
     }
 }
 
+/// Adds the start time, and the time at which the readiness has changed.
+fn with_times(mut status: Value, before: &Value, now: Timestamp) -> Value {
+    let now = json!(Timestamp::from_second(now.as_second()).unwrap());
+    let or_now = |time: &Value| if time.is_null() { &now } else { time }.clone();
+    status["startTime"] = or_now(&before["startTime"]);
+
+    let was_ready = &before["conditions"][0];
+    let ready = &mut status["conditions"][0];
+    ready["lastTransitionTime"] = if ready["status"] == was_ready["status"] {
+        or_now(&was_ready["lastTransitionTime"])
+    } else {
+        now.clone()
+    };
+    status
+}
+
 /// The simulated environment of the operator.
 pub(super) struct FakeCluster {
     pub(super) server: Server,
@@ -132,6 +151,7 @@ pub(super) struct FakeCluster {
     pub(super) clock_lag: i64,
     pub(super) sidecars: relay::Sidecars,
     broken_link: Option<links::BrokenLink>,
+    pub(super) backups: Option<Backups>,
     /// If set, operators start with the feature gate enabled.
     pub(super) rollout: Option<Policy>,
     pub(super) host_paths: HostPaths,
@@ -200,6 +220,7 @@ impl FakeCluster {
             clock_lag: 0,
             sidecars: relay::Sidecars::default(),
             broken_link: None,
+            backups: None,
             rollout: None,
             host_paths: HostPaths::default(),
             network_policies: NetworkPolicies::Unmanaged,
@@ -363,14 +384,20 @@ impl FakeCluster {
         });
     }
 
+    /// Returns the pods that get client requests.
+    pub(super) fn endpoints(&self, etcd: &str) -> Vec<String> {
+        let mut pods = self.listed(etcd);
+        pods.retain(|pod| self.up(pod) && self.members[pod].crashing_container.is_none());
+        pods
+    }
+
     /// Returns the endpoints of the client Service.
     pub(super) fn behind(&self, request: &Request) -> Value {
         let service = request.labels.first().map(|(_, it)| it.as_str());
         let etcd = service
             .and_then(|it| it.strip_suffix("-client"))
             .unwrap_or_default();
-        let ups = self.listed(etcd).into_iter().filter(|it| self.up(it));
-        let endpoints: Vec<_> = ups
+        let endpoints: Vec<_> = (self.endpoints(etcd).into_iter())
             .filter_map(|it| self.server.get("pods", &it))
             .map(|it| json!({ "addresses": [it["status"]["podIP"]], "conditions": { "ready": true } }))
             .collect();
@@ -398,7 +425,8 @@ impl FakeCluster {
             .chain(reading)
             .chain(tasks)
             .chain(evictions)
-            .chain(self.link_reports());
+            .chain(self.link_reports())
+            .chain(self.backup_reports());
         all.filter(|it| *it > self.now).min()
     }
 
@@ -422,6 +450,7 @@ impl FakeCluster {
         self.restart_patched();
         self.show_pods();
         self.elect();
+        self.take_snapshots();
         self.finish_attempts();
         let now = self.now;
         let (done, rest) = std::mem::take(&mut self.reading)
@@ -666,13 +695,15 @@ impl FakeCluster {
         let now = self.now;
         for (pod, member) in self.members.clone() {
             let (begun, up) = (member.mounted <= now, self.up(&pod));
-            if member.shown != Some((begun, up)) {
+            let is_ready = up && self.passes_quorum_read(&member.etcd);
+            if member.shown != Some((begun, is_ready)) {
                 self.server.edit("pods", &pod, now, |it| {
-                    it["status"] = member.pod_status(begun, up);
+                    it["status"] =
+                        with_times(member.pod_status(begun, is_ready), &it["status"], now);
                 });
                 self.members
                     .entry(pod.clone())
-                    .and_modify(|it| it.shown = Some((begun, up)));
+                    .and_modify(|it| it.shown = Some((begun, is_ready)));
             }
             if up {
                 let role = if self.leader(&member.etcd) == Some(&pod) {
@@ -680,7 +711,8 @@ impl FakeCluster {
                 } else {
                     "Member"
                 };
-                let holder = format!("{:x}:{role}", member.number);
+                let cluster_id = self.cluster_id(&member.etcd);
+                let holder = format!("{:x}:{cluster_id:x}:{role}", member.number);
                 let whole = Timestamp::from_second(now.as_second() / 10 * 10 - self.clock_lag)
                     .expect("a time");
                 let renewed = format!("{whole:.6}");
@@ -785,6 +817,26 @@ impl Members {
             .iter()
             .map(|(name, it)| (name.clone(), uses_tls(it)));
         self.answers(&members.collect::<Vec<_>>())
+    }
+
+    /// Queries the members as the plugin does. A crashed sidecar does not respond.
+    pub(in super::super) fn query_through_sidecars(
+        cluster: &Arc<Mutex<FakeCluster>>,
+        spec: &Spec,
+    ) -> ClusterState {
+        let this = Self(Arc::clone(cluster));
+        let is_crashing = |name: &String| {
+            let members = &this.cluster().members;
+            members.get(name).is_some_and(Member::is_sidecar_crashing)
+        };
+        let members = spec.members().filter(|name| !is_crashing(name));
+        let members: Vec<_> = members.map(|name| (MemberName(name), None)).collect();
+
+        // The safety checks need the time of the operator's last query.
+        let asked = this.cluster().asked;
+        let survey = this.answers(&members);
+        this.cluster().asked = asked;
+        survey.etcd
     }
 
     /// With each member, whether the operator's direct connection uses TLS; `None` if its own sidecar calls it.

@@ -1,5 +1,6 @@
 //! The assertion about outages. The node tests include this file too, so it uses no item of this crate.
 
+use druid_kubectl::logic::backups::NoCatalog;
 use druid_kubectl::logic::doctor::{DoctorInputs, OverallHealth, diagnose};
 use druid_operator_core::status::Lookup;
 use jiff::{SignedDuration, Timestamp};
@@ -8,13 +9,12 @@ use serde_json::Value;
 /// Any outage is reported after this time, including that of a cluster which has never had quorum.
 pub(crate) const REPORTED_WITHIN: SignedDuration = SignedDuration::from_secs(150);
 
-/// Checks that the condition `Ready`, which the quorum alert reads, and `doctor` report that clients cannot write.
-/// Returns the commands that `doctor` recommends.
-pub(crate) fn remedies(etcd: &Value, now: Timestamp) -> Result<Vec<String>, String> {
-    let inputs = DoctorInputs {
+/// Returns the inputs of a `doctor` that can read only the Etcd, and has found no task.
+pub(crate) fn doctor_inputs(etcd: &Value) -> DoctorInputs {
+    DoctorInputs {
         etcd: etcd.clone().into(),
-        pods: Lookup::Missing,
-        leases: Lookup::Missing,
+        pods: Lookup::Unknown(String::new()),
+        leases: Lookup::Unknown(String::new()),
         certificates: Vec::new(),
         missing_name: Lookup::Missing,
         tasks: Lookup::Missing,
@@ -24,10 +24,19 @@ pub(crate) fn remedies(etcd: &Value, now: Timestamp) -> Result<Vec<String>, Stri
         api_server_errors: [].into(),
         access: Lookup::Missing,
         election_leases: Lookup::Missing,
-        has_several_nodes: Lookup::Missing,
+        has_several_nodes: Lookup::Found(false),
         state_error: None,
         unreadable_tasks: [].into(),
-    };
+        catalog: Err(NoCatalog::Unsupported),
+        secrets: Vec::new(),
+        forbidden: Vec::new(),
+    }
+}
+
+/// Checks that the condition `Ready`, which the quorum alert reads, and `doctor` report that clients cannot write.
+/// Returns the commands that `doctor` recommends.
+pub(crate) fn remedies(etcd: &Value, now: Timestamp) -> Result<Vec<String>, String> {
+    let inputs = doctor_inputs(etcd);
     let report = diagnose(&inputs, now);
     let finding = report
         .findings

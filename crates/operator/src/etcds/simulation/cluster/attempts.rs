@@ -54,6 +54,7 @@ impl FakeCluster {
         if claim.activity.is_disruptive() {
             self.check_exclusive(&attempt.sidecar.etcd, &format!("{claim} starts"));
         }
+        self.disturb_members(&attempt.sidecar.etcd, claim.activity);
         let due = self.now
             + millis(if claim.activity == Activity::Snapshot {
                 400

@@ -2,7 +2,9 @@
 //! [`druid_operator_core::etcds::readiness_step`] decides.
 
 use druid_common::clock::now;
-use druid_operator_core::etcds::{MemberObjects, ReadinessStep, ReadinessUpdate, readiness_step};
+use druid_operator_core::etcds::{
+    LeaseAges, MemberObjects, ReadinessStep, ReadinessUpdate, readiness_step,
+};
 use kube::ResourceExt as _;
 
 use super::UpdateStep;
@@ -40,8 +42,11 @@ pub(super) async fn update_on_readiness(
         })
         .collect();
 
-    let lease_age = view.settings.config.thresholds.unknown;
-    match readiness_step(&members, view.template, lease_age, now()) {
+    let ages = LeaseAges {
+        clocks: writer.lease_clocks(),
+        thresholds: view.settings.config.thresholds,
+    };
+    match readiness_step(&members, view.template, ages, now()) {
         None => return Ok(ReadinessUpdate::NotApplicable),
         Some(ReadinessStep::Done) => return Ok(ReadinessUpdate::Done),
         Some(ReadinessStep::Wait(why)) => {

@@ -1,0 +1,251 @@
+//! Tests which absences are problems, and which remedies they get.
+
+use druid_kubectl::logic::doctor::{OptionalCheck, ReferencedSecret};
+use druid_operator_core::render::SecretReference;
+use druid_sidecar_core::backup_report::failure_patch;
+use std::time::Duration;
+
+use super::*;
+
+fn with_condition(kind: &str, truth: &str, reason: &str) -> Value {
+    let mut etcd = etcd();
+    let conditions = etcd["status"]["conditions"].as_array_mut().unwrap();
+    conditions.retain(|stored| stored["type"] != kind);
+    conditions.push(condition(kind, truth, reason, ""));
+    etcd
+}
+
+fn reconciling() -> Value {
+    with_condition("Reconciling", "True", "Progressing")
+}
+
+/// Returns a pod that has started `age` seconds ago, and has been unready for `unready_for` seconds.
+fn unready(ordinal: usize, age: i64, unready_for: i64) -> Value {
+    let mut pod = pod(ordinal);
+    pod["status"] = json!({ "startTime": ago(age), "conditions": [
+        { "type": "Ready", "status": "False", "lastTransitionTime": ago(unready_for) },
+    ] });
+    pod
+}
+
+fn killed(ordinal: usize, container: &str, reason: &str) -> Value {
+    let mut pod = unready(ordinal, 20, 20);
+    let etcd =
+        json!({ "name": "etcd", "ready": true, "restartCount": 0, "image": "", "imageID": "" });
+    let failed = json!({
+        "name": container, "ready": false, "restartCount": 3, "image": "", "imageID": "",
+        "state": { "waiting": { "reason": "CrashLoopBackOff" } },
+        "lastState": { "terminated": { "exitCode": 137, "reason": reason } },
+    });
+    pod["status"]["containerStatuses"] = match container {
+        "etcd" => json!([failed]),
+        _ => json!([etcd, failed]),
+    };
+    pod
+}
+
+fn report(etcd: Value, pods: &[Value]) -> Report {
+    let seen = DoctorInputs {
+        etcd: etcd.into(),
+        pods: found(json!(pods)),
+        ..healthy()
+    };
+    diagnose(&seen, now())
+}
+
+fn deletes_data(report: &Report) -> bool {
+    let commands = commands(report).join("\n");
+    commands.contains("druid replace") || commands.contains("druid recover")
+}
+
+#[test]
+fn new_pod_is_a_note_while_the_operator_works_but_a_failed_one_is_not() {
+    let starting = report(reconciling(), &[pod(0), pod(1), unready(2, 5, 5)]);
+    assert_eq!(codes(&starting), ["OperationInProgress"]);
+    assert_eq!(starting.verdict, OverallHealth::Healthy);
+
+    for (etcd, last_pod) in [
+        (etcd(), unready(2, 5, 5)),
+        (reconciling(), unready(2, 500, 5)),
+        (reconciling(), killed(2, "etcd", "Error")),
+    ] {
+        let failed = report(etcd, &[pod(0), pod(1), last_pod]);
+        assert_eq!(codes(&failed), ["MemberDown"]);
+        assert!(!deletes_data(&failed));
+    }
+}
+
+#[test]
+fn resumed_etcd_is_neither_healthy_nor_a_problem_until_it_serves() {
+    let mut etcd = reconciling();
+    etcd["status"]["conditions"][3] = condition("Ready", "True", "NotChecked", "");
+    let seen = DoctorInputs {
+        etcd: etcd.into(),
+        pods: found(json!([unready(0, 5, 5)])),
+        leases: found(leases([9000; 3], 9000)),
+        ..healthy()
+    };
+
+    let report = diagnose(&seen, now());
+    assert_eq!(codes(&report), ["OperationInProgress"]);
+    assert_eq!(report.verdict, OverallHealth::Unknown);
+    goldens("resuming", &report);
+}
+
+#[test]
+fn oom_kill_is_named_with_the_limit_to_raise() {
+    for (container, code, field) in [
+        ("etcd", "MemberDown", "spec.etcd.resources"),
+        ("backup-restore", "PodNotReady", "spec.backup.resources"),
+    ] {
+        let report = report(etcd(), &[pod(0), killed(1, container, "OOMKilled"), pod(2)]);
+
+        assert_eq!(codes(&report), [code]);
+        assert!(report.findings[0].what.contains("OOMKilled"));
+        assert!(commands(&report)[0].ends_with(field));
+        assert!(!deletes_data(&report));
+    }
+}
+
+#[test]
+fn service_without_an_endpoint_is_critical_although_etcd_has_a_quorum() {
+    let report = report(
+        etcd(),
+        &[0, 1, 2].map(|at| killed(at, "backup-restore", "Error")),
+    );
+
+    assert_eq!(codes(&report)[0], "NoPodReady");
+    assert_eq!(report.findings[0].severity, Severity::Critical);
+    assert!(!deletes_data(&report));
+    goldens("sidecars-down", &report);
+}
+
+#[test]
+fn pending_pods_serve_nobody_although_the_status_and_the_leases_are_recent() {
+    let report = report(etcd(), &[0, 1, 2].map(unscheduled));
+    assert_eq!(codes(&report), ["QuorumLost"]);
+}
+
+#[test]
+fn data_is_deleted_only_if_its_node_is_unavailable() {
+    assert!(deletes_data(&report(
+        etcd(),
+        &[pod(0), pod(1), unscheduled(2)]
+    )));
+    assert!(deletes_data(&report(
+        etcd(),
+        &[pod(0), crashing(1), unscheduled(2)]
+    )));
+    assert!(!deletes_data(&report(
+        etcd(),
+        &[pod(0), crashing(1), crashing(2)]
+    )));
+}
+
+#[test]
+fn no_recovery_is_advised_if_the_tasks_are_unreadable() {
+    let mut seen = quorumless();
+    seen.tasks = Lookup::Unknown("forbidden".to_owned());
+    assert!(!deletes_data(&diagnose(&seen, now())));
+}
+
+#[test]
+fn hung_sidecar_is_named_before_the_old_backup() {
+    let seen = DoctorInputs {
+        leases: found(leases([70, 5, 8], 1000)),
+        unasked: [(name(0), "no response within 8 s".to_owned())].into(),
+        ..healthy()
+    };
+
+    let report = diagnose(&seen, now());
+    assert_eq!(codes(&report), ["SidecarUnresponsive", "BackupOld"]);
+    assert_eq!(commands(&report)[1], "kubectl delete pod main-0 -n shoot");
+}
+
+#[test]
+fn lasting_store_failure_is_a_problem_although_the_snapshot_leases_are_recent() {
+    for (seconds, expected) in [(5, vec![]), (60, vec!["BackupOld"])] {
+        let mut leases = leases([3, 5, 8], 41);
+        let failure = ("the bucket does not exist", Duration::from_secs(seconds));
+        json_patch::merge(&mut leases[0], &failure_patch(Some(failure)));
+
+        let seen = DoctorInputs {
+            leases: found(leases),
+            ..healthy()
+        };
+        assert_eq!(codes(&diagnose(&seen, now())), expected);
+    }
+}
+
+#[test]
+fn listing_outranks_the_snapshot_leases() {
+    let mut seen = healthy();
+    seen.catalog = Ok(overview::catalog(&[], Detail::Summary));
+    assert_eq!(codes(&diagnose(&seen, now())), ["BackupNotRestorable"]);
+
+    seen.catalog = Ok(Catalog {
+        undecryptable: 3,
+        ..overview::intact()
+    });
+    assert_eq!(codes(&diagnose(&seen, now())), ["BackupKeyMissing"]);
+}
+
+#[test]
+fn deleted_key_secret_is_reported_with_the_need_for_the_same_key() {
+    for (is_terminating, code) in [
+        (Lookup::Found(true), "SecretTerminating"),
+        (Lookup::Missing, "SecretMissing"),
+    ] {
+        let mut seen = healthy();
+        seen.secrets = vec![ReferencedSecret {
+            reference: SecretReference {
+                field: "spec.backup.encryption.secretRef.name",
+                name: "key".to_owned(),
+            },
+            is_terminating,
+        }];
+
+        let report = diagnose(&seen, now());
+        assert_eq!(codes(&report), [code]);
+        assert!(report.findings[0].what.contains("cannot be decrypted"));
+    }
+}
+
+#[test]
+fn forbidden_optional_check_is_shown_as_skipped() {
+    let seen = DoctorInputs {
+        election_leases: Lookup::Unknown("forbidden".to_owned()),
+        forbidden: vec![OptionalCheck::Operator],
+        ..healthy()
+    };
+
+    let report = diagnose(&seen, now());
+    assert_eq!(report.verdict, OverallHealth::Healthy);
+    let text = report.text(now(), Colours::Off);
+    assert!(text.contains("Skipped optional checks"), "{text}");
+}
+
+#[test]
+fn released_election_lease_shows_a_stopped_operator() {
+    for (age, expected) in [(30, vec![]), (31, vec!["OperatorDown"])] {
+        let seen = DoctorInputs {
+            election_leases: found(json!([lease("druid-leader-election", "", age)])),
+            ..healthy()
+        };
+        assert_eq!(codes(&diagnose(&seen, now())), expected);
+    }
+}
+
+#[test]
+fn refused_spec_is_reported_and_the_spec_in_effect_is_checked() {
+    let mut etcd = etcd();
+    etcd["spec"]["etcd"] = json!({});
+    etcd["spec"]["backup"]["tls"] = Value::Null;
+    let mut applied = etcd["spec"].clone();
+    applied["tls"] = json!({ "managed": true });
+    etcd["status"]["observedSpec"] = applied;
+    etcd["metadata"]["generation"] = json!(4);
+
+    let report = report(etcd, &[0, 1, 2].map(pod));
+    assert_eq!(codes(&report), ["SpecProblem"]);
+}
