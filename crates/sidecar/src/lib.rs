@@ -36,6 +36,7 @@ mod mounted_config;
 pub mod old_data;
 mod out_of_service;
 mod peer_urls;
+mod port_probe;
 mod private_dir;
 mod recovery;
 pub(crate) mod relay;

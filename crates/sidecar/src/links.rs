@@ -11,21 +11,17 @@ use druid_sidecar_core::links::{Peer, awaited_peers, is_pod_ready, probe_report}
 use druid_upgrade::etcd::links::{LinkEnd, LinkProbes, SETTLE_TIME};
 use druid_upgrade::etcd::member::MemberId;
 use futures_util::future::join_all;
-use http::Uri;
 use serde_json::Value;
 use thiserror::Error;
-use tokio::net::{TcpStream, lookup_host};
-use tokio::time::timeout;
 
 use crate::api_server::ApiServer;
 use crate::clients::Clients;
 use crate::leases::Leases;
 use crate::mounted_config::Source;
+use crate::port_probe;
 
 /// A previous address of a peer does not refuse connections, so a request to it takes this long.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// This allows for one lost packet, which TCP sends again after a second.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A pod that cannot be read counts as not ready. The API server may depend on this member, so the wait is short.
 const POD_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -159,34 +155,16 @@ pub(crate) async fn inactive_peers(
     let own = link_end(&clients.local(), own_id, REQUEST_TIMEOUT).await;
 
     let checks = peers.into_iter().map(async |peer| {
-        let is_inactive =
-            own.reports_active(peer.id) == Some(false) || is_unreachable(clients, peer).await;
+        let is_inactive = own.reports_active(peer.id) == Some(false) || is_unreachable(peer).await;
         is_inactive.then_some(peer.id)
     });
     join_all(checks).await.into_iter().flatten().collect()
 }
 
-/// The sidecar shares etcd's network, and unlike etcd it notices dropped packets at once. It tries the client port first,
-/// because etcd logs a warning for each connection to a peer port that does not complete TLS.
-async fn is_unreachable(clients: &Clients, peer: &Member) -> bool {
-    if let Some(Ok(client)) = peer.client_urls.first().map(|url| clients.at(url))
-        && client.http().version(REQUEST_TIMEOUT).await.is_ok()
-    {
-        return false;
-    }
-
-    let attempts = join_all(peer.peer_urls.iter().map(|url| accepts_connections(url))).await;
-    !attempts.is_empty() && attempts.iter().all(|result| *result == Some(false))
-}
-
-/// Returns `None` if the name does not resolve. Open connections keep working without DNS.
-async fn accepts_connections(url: &str) -> Option<bool> {
-    let url: Uri = url.parse().ok()?;
-    let addresses = timeout(REQUEST_TIMEOUT, lookup_host(url.authority()?.as_str())).await;
-    let addresses: Vec<_> = addresses.ok()?.ok()?.collect();
-
-    let connection = timeout(CONNECT_TIMEOUT, TcpStream::connect(&addresses[..])).await;
-    Some(matches!(connection, Ok(Ok(_))))
+/// The sidecar shares etcd's network, and unlike etcd it notices dropped packets at once.
+async fn is_unreachable(peer: &Member) -> bool {
+    let results = join_all(peer.peer_urls.iter().map(|url| port_probe::is_open(url))).await;
+    !results.is_empty() && results.iter().all(|result| *result == Some(false))
 }
 
 fn other_voters(members: &[Member], own_id: MemberId) -> Vec<&Member> {
