@@ -154,7 +154,7 @@ mod tests {
     delta   120  130        ?  2 h 46 min  gzip   not read  1         Incr-00000120-00000130-90000.gz
 
 Timeline 1 (current)
-  [########################]  revisions 101 to 110, 1970-01-01T00:16:40Z to 1970-01-01T01:06:40Z
+  [########################]  revisions 101 to 110, 1970-01-01T00:16:45Z to 1970-01-01T01:06:40Z
 
 skipped: else is not a snapshot name: expected KIND-START-LAST-TIME
 ONLY PARTIALLY RESTORABLE: revisions 111 to 119 are missing before \

@@ -446,7 +446,7 @@ fn task_summary_reflects_the_status() {
         of(json!({
             "state": "Rejected", "lastOperation": operation("Not admitted"), "lastErrors": [error],
         })),
-        TaskSummary::Ended(Line::new("Rejected: Not admitted: no store"))
+        TaskSummary::Ended(Line::new("Rejected: Not admitted (C): no store"))
     );
 }
 
