@@ -16,6 +16,7 @@ pub(crate) mod image;
 mod list;
 mod maintenance;
 pub mod move_cluster;
+mod no_catalog;
 mod preflight;
 mod progress;
 pub mod query;

@@ -16,9 +16,7 @@
 mod activity;
 mod backups;
 mod members;
-mod objects;
 mod service;
-mod timing;
 
 use std::collections::BTreeMap;
 
@@ -30,12 +28,11 @@ use druid_upgrade::etcd::member::MemberName;
 pub use self::activity::{Explanation, RunningTask};
 pub use self::backups::{Backup, BackupHealth, BackupPlan, SnapshotLease};
 pub use self::members::{Member, MemberReason, MemberState};
-pub use self::objects::{Assessed, Objects};
 pub use self::service::Service;
 pub(crate) use self::service::{NOT_CHECKED, is_overdue};
-pub use self::timing::Timing;
 use crate::leases::{MemberLease, Thresholds};
 use crate::pods::PodFacts;
+pub use crate::timing::Timing;
 
 /// What an observer knows about an Etcd that is not hibernated.
 #[derive(Clone, Debug)]

@@ -21,6 +21,7 @@ pub mod in_place;
 pub mod join;
 mod pace;
 mod pinned_images;
+mod pod_facts;
 mod predecessor;
 mod processes;
 pub mod pruning;

@@ -20,8 +20,8 @@ use k8s_openapi::api::coordination::v1::Lease;
 
 pub use self::clocks::LeaseClocks;
 pub use self::identity::{Identity, IdentityError, Role};
-use crate::assessment::Timing;
 use crate::render::Spec;
+use crate::timing::Timing;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberLease {

@@ -6,6 +6,7 @@
 //! and invalid values; etcd-druid ignores the first two.
 
 pub mod arbiter;
+pub mod assessed;
 pub mod assessment;
 pub mod compaction;
 pub mod config;
@@ -33,6 +34,7 @@ pub mod rollout;
 pub mod secrets;
 pub mod spec_approval;
 pub mod status;
+mod timing;
 pub mod tls;
 pub mod upgrade_summary;
 pub mod verification;

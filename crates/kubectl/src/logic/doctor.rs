@@ -52,7 +52,7 @@ pub use self::members::Member;
 pub use self::remedy::Act;
 pub use self::secrets::ReferencedSecret;
 pub use super::role::Role;
-use crate::logic::backups::NoCatalog;
+use crate::logic::no_catalog::NoCatalog;
 use crate::logic::{EtcdObject, Progress, TaskRow};
 
 /// Every input that takes a request keeps its error, so that no failure looks like a passed check.

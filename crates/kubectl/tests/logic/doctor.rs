@@ -507,9 +507,11 @@ fn no_failure_tolerance_is_claimed_while_no_member_serves() {
         membership: Answered::Unknown("no answer".to_owned()),
         ..live()
     });
+    let stopped = Answer::Silent("connection refused".to_owned());
+    seen.live.as_mut().unwrap().members.insert(name(2), stopped);
 
     let report = diagnose(&seen, now());
-    assert_eq!(codes(&report), ["MemberDown"; 3]);
+    assert_eq!(codes(&report), ["MemberDown"]);
     let what = &report.findings[0].what;
     assert!(what.ends_with("members not serving: 3 of 3"), "{what}");
 }
@@ -1062,7 +1064,7 @@ fn notes_do_not_affect_the_verdict() {
         (
             "status/upgrade",
             waiting,
-            "the upgrade has been waiting since 2026-11-24T02:58:00Z (NoLeader): no leader; investigate if it is \
+            "the upgrade or rolling update has been waiting since 2026-11-24T02:58:00Z (NoLeader): no leader; investigate if it is \
              still waiting after 2026-11-24T02:58:30Z",
         ),
         (

@@ -18,7 +18,6 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::{Evidence, Member};
 use crate::arbiter::{Activity, Claim};
-use crate::ops_task::{self, Task};
 use crate::pods::PodProblem;
 
 /// Each new pod restarts the update's own timeout, so a pod that is deleted repeatedly would never exceed it.
@@ -46,20 +45,6 @@ impl RunningTask {
             since: claim.since,
             replaced_member: None,
         })
-    }
-
-    /// Returns the running tasks of an Etcd.
-    pub fn all(etcd: &str, tasks: &[Task]) -> Vec<Self> {
-        let replaced_member = ops_task::replaced_member(etcd, tasks).map(str::to_owned);
-        let claims = ops_task::claims(etcd, tasks);
-
-        let running = claims.iter().filter_map(Self::from_claim);
-        running
-            .map(|task| Self {
-                replaced_member: replaced_member.clone(),
-                ..task
-            })
-            .collect()
     }
 }
 

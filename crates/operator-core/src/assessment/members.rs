@@ -276,10 +276,17 @@ fn silent(
         MemberState::NotReady | MemberState::Unknown => None,
     };
 
+    // The Lease of a former leader keeps its role until the member is back.
+    let of_lease = registration.as_ref().and_then(|lease| lease.role);
+    let role = match evidence.live.and_then(ClusterState::leader) {
+        Some(leader) if leader != name => of_lease.map(|_| Role::Member),
+        Some(_) | None => of_lease,
+    };
+
     Member {
         name: name.clone(),
         pod: pod.to_owned(),
-        role: registration.as_ref().and_then(|lease| lease.role),
+        role,
         id: registration.map(|lease| lease.id),
         reason,
         responds: false,

@@ -12,8 +12,8 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{Process, ready};
-use crate::assessment::Timing;
 use crate::leases::{Freshness, LeaseClocks, MemberLease, Role, Thresholds, renew_time};
+use crate::timing::Timing;
 
 /// One member, as the API server shows it.
 #[derive(Clone, Debug)]

@@ -1,7 +1,8 @@
 //! Reports an outage and the absent members, as the assessment has found them.
 
 use druid_api::EtcdStatus;
-use druid_operator_core::assessment::{Assessed, Explanation, Member, MemberReason, Service};
+use druid_operator_core::assessed::Assessed;
+use druid_operator_core::assessment::{Explanation, Member, MemberReason, Service};
 use druid_operator_core::pods::PodProblem;
 use druid_operator_core::status::{Lookup, RECOVER_COMMAND, not_started};
 use druid_upgrade::etcd::cluster::Answered;
@@ -177,6 +178,11 @@ impl Availability<'_> {
             return None;
         }
 
+        // No member serves during an election. The gap in the quorum reports that.
+        if self.service() == Service::Electing && member.responds {
+            return None;
+        }
+
         let pod = self.absent_pod(member);
         if member.serves == Some(true) || self.votes_outside_service(member) {
             let evidence = EvidenceSource::Pod(member.pod.clone());
@@ -191,6 +197,7 @@ impl Availability<'_> {
             pod,
             down: self.members().iter().filter(is_down).count(),
             members: self.members().len(),
+            responds: member.responds,
             is_replaceable: self.is_replaceable(member),
         };
         Some((finding, self.report.cluster.how.clone()))

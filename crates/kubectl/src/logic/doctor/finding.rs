@@ -237,6 +237,8 @@ pub enum Finding {
         /// The number of members that are not serving, including this one.
         down: usize,
         members: usize,
+        /// Whether etcd responds, and thus neither hangs nor is stopped.
+        responds: bool,
         /// Whether `kubectl druid replace` applies.
         is_replaceable: bool,
     },
@@ -398,7 +400,7 @@ pub enum Finding {
     #[error("upgrades are paused")]
     Paused,
     /// The upgrade is waiting for the cause in the message.
-    #[error("the upgrade has been waiting{} ({reason}): {message}{}", since(from.as_ref()), until(to.as_ref()))]
+    #[error("the upgrade or rolling update has been waiting{} ({reason}): {message}{}", since(from.as_ref()), until(to.as_ref()))]
     UpgradeWaiting {
         reason: String,
         message: String,

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use druid_api::conditions::{self, Kind, Truth};
 use druid_api::{Etcd, EtcdSpec, EtcdStatus, Time, names};
 use druid_common::schedule::CronSchedule;
-use druid_operator_core::assessment::{Assessed, BackupHealth, Objects};
+use druid_operator_core::assessed::{Assessed, Objects};
+use druid_operator_core::assessment::BackupHealth;
 use druid_operator_core::etcds::risks::{Risk, RiskInputs, SeenNodes};
 use druid_operator_core::maintenance::{NO_SPACE_ALARM, Reports, diverged_pods};
 use druid_operator_core::ops_task::Task;
@@ -33,8 +34,8 @@ use super::{
     databases, election, events, network, orders, store_access, tasks, upgrade,
 };
 use crate::logic::Progress;
-use crate::logic::backups::NoCatalog;
 use crate::logic::etcd_object::annotation;
+use crate::logic::no_catalog::NoCatalog;
 
 /// Collects findings and gaps.
 #[derive(Default)]
@@ -736,11 +737,32 @@ impl Judge {
             .found
             .iter()
             .any(|(it, _)| matches!(it, Finding::Spec(_)));
-        if etcd.has_written_status() && !etcd.is_spec_observed() && !is_refused {
-            self.add(
-                Finding::NotReconciled,
-                EvidenceSource::Field("status.observedGeneration"),
-            );
+        if !etcd.has_written_status() || etcd.is_spec_observed() || is_refused {
+            return;
+        }
+
+        // Another reconcile does not speed up a change of the replicas either.
+        let kind = Kind::ScaleOperationComplete;
+        let scaling = etcd
+            .status
+            .as_ref()
+            .and_then(|it| conditions::find(it, kind));
+        let Some(scaling) = scaling.filter(|it| it.status == Truth::False.word()) else {
+            let evidence = EvidenceSource::Field("status.observedGeneration");
+            self.add(Finding::NotReconciled, evidence);
+            return;
+        };
+
+        let is_reported = self
+            .found
+            .iter()
+            .any(|(it, _)| matches!(it, Finding::OperatorWaiting { .. }));
+        if !is_reported {
+            let finding = Finding::OperatorWaiting {
+                says: scaling.message.clone(),
+                from: scaling.last_transition_time.clone(),
+            };
+            self.add(finding, EvidenceSource::condition(kind, scaling));
         }
     }
 

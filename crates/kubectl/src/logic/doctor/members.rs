@@ -1,7 +1,8 @@
 //! The rows of the report's members.
 
 use druid_api::EtcdStatus;
-use druid_operator_core::assessment::{self, Assessed, MemberReason};
+use druid_operator_core::assessed::Assessed;
+use druid_operator_core::assessment::{self, MemberReason};
 use druid_operator_core::leases;
 use druid_operator_core::status::Lookup;
 use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState, Status};

@@ -155,6 +155,9 @@ impl Target<'_> {
             ],
             Some(PodProblem::Blocked(blocker)) => vec![describe(&blocker.remedy())],
             Some(PodProblem::NodeLost) => vec![describe("start the node of the pod again")],
+            Some(PodProblem::NotStopping) => vec![describe(
+                "check the node of the pod; a process that waits for a failed disk ends only with a reboot",
+            )],
             Some(PodProblem::NotCreated) => vec![describe("read the Events of the pod")],
             None => vec![
                 describe("find the cause"),
@@ -195,9 +198,13 @@ impl Target<'_> {
         )
     }
 
-    fn member_down(self, pod: &AbsentPod, is_replaceable: bool) -> Vec<Act> {
+    fn member_down(self, pod: &AbsentPod, responds: bool, is_replaceable: bool) -> Vec<Act> {
         let mut all = self.repair_pod(pod);
         if pod.problem.is_none() {
+            if responds {
+                let say = "etcd is running, so check that it can reach the leader: DNS, NetworkPolicies and the peer port";
+                all.insert(0, only(say));
+            }
             all.push(self.restart("if etcd hangs, restart the pod", &pod.name));
         }
         if is_replaceable {
@@ -592,8 +599,8 @@ impl Finding {
             Self::BackupHistoryConflict(_) => vec![only(HISTORY_CONFLICT_REMEDY)],
             Self::SecondaryBackupFailing(_) => vec![run("fix the cause; the sidecar retries the copy", of.edit("spec.backup.secondaryStore", "edit"))],
             Self::VolumeTooSmall(_) => vec![run("expand the volumes", of.edit("spec.storageCapacity", "edit"))],
-            Self::MemberDown { pod, is_replaceable, .. } => of.member_down(pod, *is_replaceable),
-            Self::JoinBlocked { blocker, is_replaceable, .. } => of.member_down(blocker, *is_replaceable),
+            Self::MemberDown { pod, responds, is_replaceable, .. } => of.member_down(pod, *responds, *is_replaceable),
+            Self::JoinBlocked { blocker, is_replaceable, .. } => of.member_down(blocker, false, *is_replaceable),
             Self::LocalStoreOnSeveralNodes(risk) | Self::StoreWithoutProvider(risk) => vec![run(&risk.remedy(), of.edit("spec.backup.store", "edit"))],
             Self::VersionEndOfLife(risk) => vec![run(&risk.remedy(), of.edit("spec.upgrade.version", "edit"))],
             Self::QuorumOnOneNode(risk) => vec![run(&risk.remedy(), of.edit("spec.schedulingConstraints", "edit"))],

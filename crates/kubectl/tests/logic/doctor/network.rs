@@ -85,3 +85,63 @@ fn sidecar_without_access_to_the_api_server_is_named() {
     let json = json!(report).to_string();
     assert!(json.contains("main-1 cannot reach the API server"));
 }
+
+/// Returns responses in which these members have no leader.
+fn cut_off(members: &[u64]) -> DoctorInputs {
+    let mut live = responses(true);
+    for answer in live.members.values_mut() {
+        if let Answer::Status(status) = answer
+            && members.contains(&status.id.0)
+        {
+            status.leader = MemberId::NONE;
+        }
+    }
+    if members.len() > 1 {
+        live.membership = Answered::Unknown("no leader".to_owned());
+    }
+    DoctorInputs {
+        live: Some(live),
+        ..healthy()
+    }
+}
+
+#[test]
+fn member_without_a_leader_points_to_the_network_first() {
+    let report = diagnose(&cut_off(&[3]), now());
+
+    assert_eq!(codes(&report), ["MemberDown"]);
+    let json = json!(report).to_string();
+    assert!(json.find("reach the leader").unwrap() < json.find("delete pod").unwrap());
+}
+
+#[test]
+fn election_blames_no_member_and_is_not_healthy() {
+    let report = diagnose(&cut_off(&[1, 2, 3]), now());
+
+    assert!(codes(&report).is_empty(), "{:?}", codes(&report));
+    assert_eq!(report.verdict, OverallHealth::Unknown);
+}
+
+#[test]
+fn scale_in_that_waits_for_a_link_says_so() {
+    let mut etcd = etcd();
+    etcd["metadata"]["generation"] = json!(99);
+    let conditions = etcd["status"]["conditions"].as_array_mut().unwrap();
+    let mut condition = conditions[0].clone();
+    condition["type"] = json!("ScaleOperationComplete");
+    condition["status"] = json!("False");
+    condition["message"] = json!("main-1 and main-2 cannot reach each other");
+    conditions.push(condition);
+
+    let seen = DoctorInputs {
+        etcd: EtcdObject::from(etcd),
+        ..healthy()
+    };
+    let report = diagnose(&seen, now());
+    assert_eq!(codes(&report), ["OperatorWaiting"]);
+    assert!(
+        json!(report)
+            .to_string()
+            .contains("cannot reach each other")
+    );
+}

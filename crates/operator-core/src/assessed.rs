@@ -12,9 +12,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{Assessment, Backup, Evidence, Explanation, RunningTask, Timing, assess};
+use crate::assessment::{Assessment, Backup, Evidence, Explanation, RunningTask, Timing, assess};
 use crate::leases::{LeaseClocks, MemberLease, Thresholds};
-use crate::ops_task::Task;
+use crate::ops_task::{self, Task};
 use crate::pods::{PodFacts, PodProblem};
 use crate::render::Spec;
 use crate::status::is_scale_out_reason;
@@ -80,7 +80,7 @@ impl Assessed {
             thresholds: Thresholds::default(),
             backup: backup.as_ref(),
             catalog: objects.catalog,
-            running_tasks: &RunningTask::all(&spec.identity.name, objects.tasks),
+            running_tasks: &running_tasks(&spec.identity.name, objects.tasks),
             status,
         };
         Self {
@@ -119,4 +119,17 @@ fn member_pods(all: &[Pod], spec: &Spec, now: Timestamp) -> BTreeMap<String, Pod
         Some((name, PodFacts::from_pod(pod, now)))
     };
     (0..spec.replicas).filter_map(facts).collect()
+}
+
+fn running_tasks(etcd: &str, tasks: &[Task]) -> Vec<RunningTask> {
+    let replaced_member = ops_task::replaced_member(etcd, tasks).map(str::to_owned);
+    let claims = ops_task::claims(etcd, tasks);
+
+    let running = claims.iter().filter_map(RunningTask::from_claim);
+    running
+        .map(|task| RunningTask {
+            replaced_member: replaced_member.clone(),
+            ..task
+        })
+        .collect()
 }
