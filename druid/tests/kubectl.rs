@@ -733,7 +733,7 @@ async fn snapshot_wait_exits_with_0_only_on_success() {
             "Rejected",
             &error,
             1,
-            &["Rejected: so it was: no store"],
+            &["Rejected: so it was (ERR): no store"],
         ),
         (
             ("snapshot-c", &["--full", "--final"]),
@@ -876,6 +876,11 @@ fn secrets_of(cluster: &Cluster, namespace: &str, certificate: &str) {
     ]);
 }
 
+/// The credentials of the backup store, which no test reads.
+fn store_secret_of(cluster: &Cluster, namespace: &str) {
+    cluster.kubectl(&["-n", namespace, "create", "secret", "generic", "s"]);
+}
+
 fn secured() -> Value {
     let mut etcd = etcd("main");
     etcd["spec"]["etcd"]["clientUrlTls"] = json!({
@@ -896,6 +901,7 @@ async fn doctor_exit_code_reflects_findings() {
     set(&client, "doctor", "Etcd", "main", &healthy()).await;
     pods_of(&cluster, "doctor", 3);
     leases_of(&cluster, "doctor");
+    store_secret_of(&cluster, "doctor");
     let (valid, _) = Authority::new().issue(&["a".to_owned()]);
     secrets_of(&cluster, "doctor", &valid);
     let ask = |more: &[&str]| druid(&cluster, "doctor", &[&["doctor", "main"], more].concat());
@@ -904,15 +910,15 @@ async fn doctor_exit_code_reflects_findings() {
     let page = ends(ask(&[]), 1);
     let first = page.lines().next().unwrap();
     assert!(
-        first.contains("some checks could not run") && first.contains("no member could be queried"),
+        first.contains("could not be checked") && first.contains("no member could be queried"),
         "{page}"
     );
     assert!(page.contains("member status (alarms, databases"), "{page}");
     assert!(page.contains("revision 120"), "{page}");
     let report: Value = serde_json::from_str(&ends(ask(&["-o", "json"]), 1)).unwrap();
     assert_eq!(report["verdict"], "unknown");
-    // The operator, the members, and the two access checks of the store.
-    assert_eq!(report["unknown"].as_array().unwrap().len(), 4, "{report:#}");
+    // The operator, the members, the listing of the store, and its two access checks.
+    assert_eq!(report["unknown"].as_array().unwrap().len(), 5, "{report:#}");
     assert_eq!(report["cluster"]["quorum"], json!({ "known": true }));
     assert_eq!(
         report["cluster"]["alarms"],
@@ -965,6 +971,7 @@ async fn doctor_finds_the_lease_of_a_stopped_operator_in_another_namespace() {
     create_etcd(&client, "default", "main", &healthy()).await;
     pods_of(&cluster, "default", 3);
     leases_of(&cluster, "default");
+    store_secret_of(&cluster, "default");
     cluster.apply(&[json!({
         "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
         "metadata": { "name": "druid-leader-election", "namespace": "kube-system" },
@@ -1000,6 +1007,7 @@ async fn doctor_reports_quorum_loss_first() {
     create_etcd(&client, "lost", "main", &lost).await;
     pods_of(&cluster, "lost", 1);
     leases_of(&cluster, "lost");
+    store_secret_of(&cluster, "lost");
     let ask = druid(&cluster, "lost", &["doctor", "main", "-o", "json"]);
     let report: Value = serde_json::from_str(&ends(ask, 3)).unwrap();
     let first = &report["findings"][0];
@@ -1007,11 +1015,14 @@ async fn doctor_reports_quorum_loss_first() {
         (&first["code"], &first["severity"]),
         (&json!("QuorumLost"), &json!("critical"))
     );
-    let last = first["remedy"].as_array().unwrap().last().unwrap();
-    assert_eq!(
-        last["command"],
-        "kubectl druid recover main -n lost --confirm --wait"
+
+    // The missing pods can still return with their data.
+    let remedy = first["remedy"].to_string();
+    assert!(
+        remedy.contains("kubectl describe pod main-1 -n lost"),
+        "{remedy}"
     );
+    assert!(!remedy.contains("--confirm"), "{remedy}");
 }
 
 #[tokio::test]
@@ -1067,12 +1078,15 @@ async fn doctor_reports_forbidden_objects_as_unknown() {
     }
 
     let page = ends(as_viewer("doctor"), 1);
-    assert!(page.contains("some checks could not run"), "{page}");
+    assert!(
+        page.starts_with("viewer/main could not be checked"),
+        "{page}"
+    );
     let unknown = page.find("Could not be checked").unwrap();
     let secrets = page.find("secrets \"server\" is forbidden").unwrap();
     assert!(unknown < secrets, "{page}");
     for skipped in [
-        "whether the operator is running: cannot list Leases",
+        "whether the operator is running: this needs permissions outside the namespace",
         "upgrade progress and pauses: cannot list ConfigMaps",
         "public access to the backups: main-2: status 403",
     ] {

@@ -106,9 +106,9 @@ fn commands_follow_the_current_timeline_and_reach_the_abandoned_one() {
     let text = stdout(&succeed(&mut on(&workdir, "inspect", &[])));
     let expected = "
 Timeline 1 (abandoned)
-  [#.......................]  revisions 101 to 103, 2023-11-14T22:15:01Z to 2023-11-14T22:15:03Z
+  [#.......................]  revisions 101 to 103, 2023-11-14T22:15:03Z to 2023-11-14T22:15:03Z
 Timeline 2-0000000a (current): point-in-time restore, forked from timeline 1 at revision 102, writer ns/main
-  [......................##]  revisions 1102 to 1103, 2023-11-14T22:31:42Z to 2023-11-14T22:31:43Z
+  [.......................#]  revisions 1102 to 1103, 2023-11-14T22:31:43Z to 2023-11-14T22:31:43Z
 ";
     assert!(text.contains(expected), "{text}");
     let found = report(&workdir, "inspect", &["--timeline=1"], 0);

@@ -99,7 +99,10 @@ pub(crate) fn operator_text() -> String {
     });
     let mut restore_test = task;
     restore_test.spec.config = serde_json::from_value(json!({ "verifyBackup": {} })).unwrap();
-    let present = present.into_iter().chain([Task::of(&restore_test)]);
+    let mut failed_test = restore_test.clone();
+    failed_test.status.get_or_insert_default().state = Some(State::Failed.word().to_owned());
+    let restore_tests = [Task::of(&restore_test), Task::of(&failed_test)];
+    let present = present.into_iter().chain(restore_tests);
     let mut webhook = metrics::WebhookMetrics::default();
     webhook.serves_until(now);
     let texts = [
