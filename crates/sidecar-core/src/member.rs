@@ -12,11 +12,40 @@ use thiserror::Error;
 /// One member's status and its view of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberAnswer {
+    /// The URL at which the sidecar calls its member. It resolves only inside the pod.
+    local_url: String,
     member: Answer,
     membership: Answered<Vec<Listed>>,
     alarms: Answered<Vec<Alarm>>,
     /// See [`MemberResponse::api_server_error`].
     pub api_server_error: Option<String>,
+}
+
+impl MemberAnswer {
+    /// Replaces the local URL in each failure with the member's name, which the user knows.
+    fn with_name(mut self, name: &MemberName) -> Self {
+        let of_member = match &mut self.member {
+            Answer::Silent(why) => Some(why),
+            Answer::Status(status) => status.ready.as_mut().err(),
+        };
+        let failures = [
+            of_member,
+            why_unknown(&mut self.membership),
+            why_unknown(&mut self.alarms),
+        ];
+
+        for why in failures.into_iter().flatten() {
+            *why = why.replace(&self.local_url, &name.0);
+        }
+        self
+    }
+}
+
+fn why_unknown<T>(answered: &mut Answered<T>) -> Option<&mut String> {
+    match answered {
+        Answered::Known(_) => None,
+        Answered::Unknown(why) => Some(why),
+    }
 }
 
 /// Why a sidecar could not be queried. This does not imply that the member is unhealthy.
@@ -56,9 +85,10 @@ pub fn parse_answer(status: u16, body: &[u8]) -> Result<MemberAnswer, AnswerErro
             etcd,
             api_server_error,
         } = serde_json::from_slice(body)?;
-        let mut members = etcd.members.into_values();
+        let mut members = etcd.members.into_iter();
         return match (members.next(), members.next()) {
-            (Some(member), None) => Ok(MemberAnswer {
+            (Some((local_url, member)), None) => Ok(MemberAnswer {
+                local_url: local_url.0,
                 member,
                 membership: etcd.membership,
                 alarms: etcd.alarms,
@@ -82,7 +112,10 @@ pub fn parse_answer(status: u16, body: &[u8]) -> Result<MemberAnswer, AnswerErro
 
 /// Merges the responses. Returns `None` if there are none.
 pub fn merge(answers: BTreeMap<MemberName, MemberAnswer>) -> Option<ClusterState> {
-    let mut all = answers.into_iter();
+    let mut all = answers.into_iter().map(|(name, answer)| {
+        let answer = answer.with_name(&name);
+        (name, answer)
+    });
     let (name, first) = all.next()?;
     let mut joined = ClusterState {
         members: BTreeMap::from([(name, first.member)]),
@@ -225,5 +258,17 @@ mod tests {
             all.alarms,
             Answered::Known(vec![alarm(1), alarm(2), alarm(3)])
         );
+    }
+
+    #[test]
+    fn failure_names_the_member_instead_of_the_local_url() {
+        let response = silent("Status on http://main-local:2379: cannot connect");
+        let answer = parse_answer(200, &serde_json::to_vec(&response).unwrap()).unwrap();
+
+        let merged = merge([(name("main-3"), answer)].into()).unwrap();
+
+        let expected = "Status on main-3: cannot connect".to_owned();
+        assert_eq!(merged.alarms, Answered::Unknown(expected.clone()));
+        assert_eq!(merged.members[&name("main-3")], Answer::Silent(expected));
     }
 }
