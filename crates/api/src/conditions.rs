@@ -131,7 +131,9 @@ impl Kind {
             Self::BackupHistoryConsistent => {
                 "the cluster alone continues the history in its backup store; absent until the first conflict"
             }
-            Self::BackupReady => "snapshots are taken on schedule",
+            Self::BackupReady => {
+                "snapshots are taken on schedule, and no failure of the backups has lasted"
+            }
             Self::BackupVerified => {
                 "the last restore test found the backup equal to the cluster; absent until the first test"
             }
@@ -165,7 +167,7 @@ impl Kind {
             Self::MembersConnected => {
                 "the voting members that respond can reach each other; absent instead of true"
             }
-            Self::Ready => "a majority of the members is ready, so the cluster has quorum",
+            Self::Ready => "the cluster has a quorum, and a pod is in the client Service",
             Self::Reconciling => "the members do not match the spec yet; absent instead of false",
             Self::RestoreSpaceAvailable => {
                 "the volumes are large enough for a restore, a recovery and a restore test; absent until it is first false"
