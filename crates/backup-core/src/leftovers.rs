@@ -169,4 +169,30 @@ mod tests {
             assert_eq!(missing_parts(&listing, parts, now).is_some(), is_missing);
         }
     }
+
+    #[test]
+    fn repeated_samples_cover_every_delta_without_parts() {
+        let delta = |revision: i64| {
+            format!(
+                "p/v2/Incr-{revision:08}-{revision:08}-{}.gz",
+                1_700_000_000 + revision
+            )
+        };
+        let mut keys: Vec<String> = (10..30).map(delta).collect();
+        keys.extend([FULL.to_owned(), format!("{}/0000000001", delta(10))]);
+        let objects = keys.iter().map(|key| (key.as_str(), Some(10)));
+        let listing = Listing::read(&Prefix::parse("p").unwrap(), objects);
+
+        let mut sampled = BTreeSet::new();
+        for microsecond in [0, 8, 16] {
+            let now = Timestamp::from_microsecond(microsecond).unwrap();
+            assert!(sample_without_parts(&listing, Parts::Copied, now).is_empty());
+
+            let sample = sample_without_parts(&listing, Parts::Content, now);
+            assert_eq!(sample.len(), 8);
+            sampled.extend(sample.iter().map(|delta| delta.key.to_string()));
+        }
+
+        assert_eq!(sampled, (11..30).map(delta).collect());
+    }
 }

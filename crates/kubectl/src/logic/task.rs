@@ -145,3 +145,26 @@ fn defragmented(members: &[TaskMember]) -> Lines {
     let header = ["MEMBER", "BYTES BEFORE", "AFTER", "RECLAIMED"];
     lines(header, &rows, Colours::Off).into_iter().collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn undo_names_the_abandoned_timeline() {
+        let restore = |timeline: &str| RestoreResult {
+            timeline: timeline.to_owned(),
+            next_write: Some("06:10".to_owned()),
+            previous_timeline: Some("2-0000000a".to_owned()),
+            previous_revision: Some(90),
+            ..RestoreResult::default()
+        };
+
+        let first_write = Some("06:10".to_owned());
+        let within_timeline = dropped(&restore("2-0000000a"));
+        assert_eq!(within_timeline, ("first dropped write", first_write));
+
+        let range = Some("timeline 2-0000000a, up to revision 90".to_owned());
+        assert_eq!(dropped(&restore("1")), ("abandoned", range));
+    }
+}

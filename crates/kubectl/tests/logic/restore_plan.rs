@@ -232,6 +232,18 @@ fn deltas_after_a_gap_are_not_counted() {
 }
 
 #[test]
+fn time_in_hibernation_is_no_data_loss() {
+    let mut hibernated = seen(StoreReport::Silent("no pod runs".to_owned()));
+    hibernated.etcd = etcd(0);
+
+    let text = plan(&hibernated, now()).text(now());
+
+    assert!(text.contains("unknown: the Etcd is hibernated"), "{text}");
+    assert!(!text.contains("all writes of the last"), "{text}");
+    assert!(!text.contains("a single member"), "{text}");
+}
+
+#[test]
 fn test_restore_overrides_the_leases() {
     let mut seen = seen(tried());
     seen.live = Some(live(105_000));

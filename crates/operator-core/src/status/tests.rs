@@ -14,6 +14,7 @@ use crate::etcds::scale_in::ScaleInBlocker;
 use crate::leases::{MemberLease, Thresholds};
 use crate::pods::PodFacts;
 
+mod authentication;
 mod backups;
 mod live;
 mod reports;
