@@ -15,7 +15,7 @@ use druid_operator_core::render::{
 use druid_operator_core::status::Lookup;
 use futures_util::future::join_all;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, Secret};
+use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
 
 use super::api::lookup;
@@ -206,28 +206,17 @@ impl Cluster {
         let certificate = |place: &CertificateReference<'_>| Certificate {
             secret: place.secret.to_owned(),
             key: place.key.to_owned(),
-            expires: read(&secrets[place.secret], |secret| {
-                expiry(secret, place.key, place.of)
-            }),
+            expires: secrets[place.secret].map(|secret| expiry(secret, place.key, place.of)),
         };
         let state = |reference: &SecretReference| ReferencedSecret {
             reference: reference.clone(),
-            is_terminating: read(&secrets[reference.name.as_str()], |secret| {
-                secret.metadata.deletion_timestamp.is_some()
-            }),
+            is_terminating: secrets[reference.name.as_str()]
+                .map(|secret| secret.metadata.deletion_timestamp.is_some()),
         };
         (
             mounted.iter().map(certificate).collect(),
             references.iter().map(state).collect(),
         )
-    }
-}
-
-fn read<T>(secret: &Lookup<Secret>, value: impl FnOnce(&Secret) -> T) -> Lookup<T> {
-    match secret {
-        Lookup::Found(secret) => Lookup::Found(value(secret)),
-        Lookup::Missing => Lookup::Missing,
-        Lookup::Unknown(why) => Lookup::Unknown(why.clone()),
     }
 }
 

@@ -4,28 +4,33 @@ mod facts;
 
 use druid_upgrade::etcd::links::SETTLE_TIME;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodCondition};
 
 pub use self::facts::{PodFacts, PodProblem};
 
+pub(crate) fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
+    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
+    conditions.find(|condition| condition.type_ == kind)
+}
+
+pub(crate) fn is_true(pod: &Pod, kind: &str) -> bool {
+    condition(pod, kind).is_some_and(|condition| condition.status == "True")
+}
+
+/// Returns when the pod last became ready or unready.
+pub(crate) fn readiness_changed_at(pod: &Pod) -> Option<Timestamp> {
+    Some(condition(pod, "Ready")?.last_transition_time.as_ref()?.0)
+}
+
 /// Returns whether a pod is ready and not terminating.
 pub fn ready(pod: &Pod) -> bool {
-    let conditions = pod.status.as_ref().and_then(|it| it.conditions.as_ref());
-    let mut conditions = conditions.into_iter().flatten();
-    pod.metadata.deletion_timestamp.is_none()
-        && conditions.any(|it| it.type_ == "Ready" && it.status == "True")
+    pod.metadata.deletion_timestamp.is_none() && is_true(pod, "Ready")
 }
 
 /// Whether a DNS cache can still have the previous address of the pod. A pod gets its address before it becomes ready, and
 /// its node's clock can be ahead.
 pub fn is_new(pod: &Pod, now: Timestamp) -> bool {
-    let conditions = pod.status.as_ref().and_then(|it| it.conditions.as_ref());
-    let ready = conditions
-        .into_iter()
-        .flatten()
-        .find(|it| it.type_ == "Ready");
-    let changed = ready.and_then(|it| it.last_transition_time.as_ref());
-    changed.is_some_and(|time| now.duration_since(time.0).abs() < SETTLE_TIME)
+    readiness_changed_at(pod).is_some_and(|time| now.duration_since(time).abs() < SETTLE_TIME)
 }
 
 /// Whether `address` belongs to the pod. On a dual-stack cluster, a Service may use another IP family than `podIP`.

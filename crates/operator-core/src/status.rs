@@ -68,7 +68,7 @@ pub use inputs::{ClaimWarning, Lookup, ScaleIn, StatefulSet, StatusInputs};
 pub use links::has_broken_link;
 pub use restored::restore_bump;
 pub use scaling::is_scale_out_reason;
-pub use start_problems::{RECOVER_COMMAND, not_started, start_warning};
+pub use start_problems::{not_started, recommends_recovery, start_warning};
 pub use version::reported_versions;
 
 /// The status to write, and how long it stays valid.

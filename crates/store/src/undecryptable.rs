@@ -34,17 +34,13 @@ async fn undecryptable_end<'a>(
     store: &dyn Store,
     chain: &'a [Object],
 ) -> Result<&'a [Object], StoreError> {
-    let [first, .., last] = chain else {
-        let is_affected = match chain.first() {
-            Some(only) => is_undecryptable(store, only).await?,
-            None => false,
-        };
-        return Ok(if is_affected { chain } else { &[] });
+    let (Some(first), Some(last)) = (chain.first(), chain.last()) else {
+        return Ok(&[]);
     };
     if is_undecryptable(store, first).await? {
         return Ok(chain);
     }
-    if !is_undecryptable(store, last).await? {
+    if chain.len() == 1 || !is_undecryptable(store, last).await? {
         return Ok(&[]);
     }
 

@@ -8,8 +8,7 @@ use std::ops::RangeInclusive;
 use druid_etcd_format::Revision;
 
 use crate::listing::Listing;
-use crate::restorable::ReadSoFar;
-use crate::restorable::restorable_ranges;
+use crate::restorable::{ReadSoFar, restorable_ranges};
 use crate::timeline::{Timeline, TimelineId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,8 +7,7 @@ use serde::Serialize;
 use super::bursts::BURST_PAUSE;
 use super::{Burst, Bursts, Note, Operation, Period};
 use crate::listing::Listing;
-use crate::restorable::ReadSoFar;
-use crate::restorable::restorable_ranges;
+use crate::restorable::{ReadSoFar, restorable_ranges};
 use crate::timeline::TimelineId;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

@@ -9,8 +9,7 @@ use serde::Serialize;
 use super::{Restore, restore};
 use crate::listing::Listing;
 use crate::point::Range;
-use crate::restorable::ReadSoFar;
-use crate::restorable::restorable_ranges;
+use crate::restorable::{ReadSoFar, restorable_ranges};
 use crate::timeline::{Reason, TimelineId, Timelines};
 
 /// The optional fields come from the timeline's record.

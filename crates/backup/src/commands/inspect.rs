@@ -5,8 +5,7 @@ mod keys;
 use std::process::ExitCode;
 
 use druid_backup_core::inventory::{self, Inventory, Read};
-use druid_backup_core::restorable::ReadSoFar;
-use druid_backup_core::restorable::restorable_ranges;
+use druid_backup_core::restorable::{ReadSoFar, restorable_ranges};
 use druid_backup_core::timeline::TimelineSelector;
 use druid_common::clock;
 use druid_store::input::Input;

@@ -1,12 +1,12 @@
 //! Reads the [`PodFacts`] from the status of a member's pod.
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod, PodCondition};
+use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod};
 
 use super::failing_sidecars::may_vote;
 use super::processes::container_failure;
 use crate::pod_blocker::PodBlocker;
-use crate::pods::{PodFacts, PodProblem, ready};
+use crate::pods::{PodFacts, PodProblem, condition, is_true, readiness_changed_at, ready};
 
 /// kubelet sets the start time and the first conditions of a pod within this time.
 const FIRST_STATUS_DELAY: SignedDuration = SignedDuration::from_secs(3);
@@ -20,9 +20,7 @@ const EXITS_OF_CRASH_LOOP: u32 = 2;
 impl PodFacts {
     pub fn from_pod(pod: &Pod, now: Timestamp) -> Self {
         let labels = pod.metadata.labels.as_ref();
-        let readiness_changed_at = condition(pod, "Ready")
-            .and_then(|ready| ready.last_transition_time.as_ref())
-            .map(|time| time.0);
+        let readiness_changed_at = readiness_changed_at(pod);
         let problem = PodProblem::from_pod(pod, now);
 
         Self {
@@ -72,15 +70,6 @@ impl PodProblem {
             Some(_) | None => is_creation_overdue(pod, now).then_some(Self::NotCreated),
         }
     }
-}
-
-fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
-    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
-    conditions.find(|condition| condition.type_ == kind)
-}
-
-fn is_true(pod: &Pod, kind: &str) -> bool {
-    condition(pod, kind).is_some_and(|condition| condition.status == "True")
 }
 
 /// The condition `Ready` of a pod that has never been ready has not changed since the pod started.

@@ -117,6 +117,22 @@ pub enum Lookup<T> {
     Unknown(String),
 }
 
+impl<T> Lookup<T> {
+    /// Derives a value from the object, if it was found.
+    pub fn map<U>(&self, derive: impl FnOnce(&T) -> U) -> Lookup<U> {
+        self.and_then(|found| Lookup::Found(derive(found)))
+    }
+
+    /// Looks something up in the object, if it was found.
+    pub fn and_then<'a, U>(&'a self, look_up: impl FnOnce(&'a T) -> Lookup<U>) -> Lookup<U> {
+        match self {
+            Self::Found(found) => look_up(found),
+            Self::Missing => Lookup::Missing,
+            Self::Unknown(why) => Lookup::Unknown(why.clone()),
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatefulSet {
     /// `metadata.generation`.

@@ -8,7 +8,7 @@ use super::StatusInputs;
 use crate::arbiter::Activity;
 
 /// The command that a sidecar recommends if it has found data lost.
-pub const RECOVER_COMMAND: &str = "kubectl druid recover";
+const RECOVER_COMMAND: &str = "kubectl druid recover";
 
 const REASON: &str = "NotAllMembersReady";
 /// etcd-druid's message for [`REASON`]. druid appends [`SEPARATOR`] and the start problems.
@@ -53,6 +53,12 @@ fn with_recover_arguments(problems: &str, inputs: &StatusInputs) -> String {
         RECOVER_COMMAND,
         &format!("{RECOVER_COMMAND} {name} -n {namespace} --confirm --wait"),
     )
+}
+
+/// Returns whether a sidecar reports its data as lost or corrupt. Released sidecars send the report only as text, so this
+/// too depends on the name of the command.
+pub fn recommends_recovery(start_report: &str) -> bool {
+    start_report.contains(RECOVER_COMMAND)
 }
 
 /// Returns the start problems as a suffix for the message of a condition.

@@ -4,7 +4,7 @@ use druid_api::EtcdStatus;
 use druid_operator_core::assessed::Assessed;
 use druid_operator_core::assessment::{Explanation, Member, MemberReason, Service};
 use druid_operator_core::pods::PodProblem;
-use druid_operator_core::status::{Lookup, RECOVER_COMMAND, not_started};
+use druid_operator_core::status::{Lookup, not_started, recommends_recovery};
 use druid_upgrade::etcd::cluster::Answered;
 use jiff::Timestamp;
 
@@ -117,15 +117,13 @@ impl Availability<'_> {
         problem.is_some_and(PodProblem::is_node_unavailable)
     }
 
-    /// A sidecar that has found its data lost or corrupt names the command that recovers the cluster.
     fn is_data_unavailable(&self, member: &Member) -> bool {
         let lease = self.assessed.lease(&member.name);
         let start_report = match &self.observed.leases {
             Lookup::Unknown(_) => not_started(self.status),
             Lookup::Found(_) | Lookup::Missing => lease.and_then(|lease| lease.start.as_deref()),
         };
-        self.is_node_unavailable(member)
-            || start_report.is_some_and(|report| report.contains(RECOVER_COMMAND))
+        self.is_node_unavailable(member) || start_report.is_some_and(recommends_recovery)
     }
 
     fn absent_pod(&self, member: &Member) -> AbsentPod {

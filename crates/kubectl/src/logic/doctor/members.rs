@@ -99,16 +99,12 @@ impl Sources<'_> {
             return Lookup::Unknown("externally managed".to_owned());
         }
 
-        match &self.observed.pods {
-            Lookup::Found(all) => {
-                let named = |it: &&Pod| it.metadata.name.as_deref() == Some(name);
-                all.iter()
-                    .find(named)
-                    .map_or(Lookup::Missing, Lookup::Found)
-            }
-            Lookup::Missing => Lookup::Missing,
-            Lookup::Unknown(why) => Lookup::Unknown(why.clone()),
-        }
+        let named = |pod: &&Pod| pod.metadata.name.as_deref() == Some(name);
+        self.observed.pods.and_then(|all| {
+            all.iter()
+                .find(named)
+                .map_or(Lookup::Missing, Lookup::Found)
+        })
     }
 
     fn pod_state(&self, name: &str, pod: &Lookup<&Pod>) -> Answered<String> {
