@@ -300,6 +300,14 @@ fn halted() -> DoctorInputs {
             "snapshot": { "tries": 1, "failures": 0, "state": "Verified" },
         },
     });
+    object["status"]["lastOperation"] = json!({
+        "type": "Reconcile", "state": "Error", "description": "halted", "runID": "r",
+        "lastUpdateTime": "2026-11-24T02:31:00Z",
+    });
+    object["status"]["lastErrors"] = json!([{
+        "code": "ERR_UPGRADE_HALTED", "description": "message: halted, cause: PutBack",
+        "observedAt": "2026-11-24T02:31:00Z",
+    }]);
     seen.etcd = EtcdObject::from(object);
     seen.certificates[1] = certificate("main-server", "tls.crt", ago(-950_400));
     seen.tasks = found(json!([

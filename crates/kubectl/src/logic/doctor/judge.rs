@@ -11,7 +11,7 @@ use druid_operator_core::etcds::risks::{Risk, RiskInputs, SeenNodes};
 use druid_operator_core::maintenance::{NO_SPACE_ALARM, Reports, diverged_pods};
 use druid_operator_core::ops_task::Task;
 use druid_operator_core::render::{Spec, SpecError};
-use druid_operator_core::status::operation::{error_cause, waiting_message};
+use druid_operator_core::status::operation::{Code, error_cause, waiting_message};
 use druid_operator_core::status::{Lookup, not_started};
 use druid_upgrade::etcd::cluster::{AlarmKind, Answer, Answered};
 use druid_upgrade::etcd::member::MemberName;
@@ -309,6 +309,27 @@ impl Judge {
     }
 
     /// Checks that an operator reconciles the Etcd, and does so successfully.
+    /// `description` is that of the failed operation, for a status without errors.
+    fn check_last_errors(&mut self, subject: &Subject<'_>, description: &str) {
+        let errors = subject.status.last_errors.as_deref().unwrap_or_default();
+
+        // The finding `UpgradeHalted` has the full cause and the remedy, unless the CRD prunes `status.upgrade`.
+        let halt_code = Code::UpgradeHalted.to_string();
+        let causes: Vec<_> = errors
+            .iter()
+            .filter(|error| error.code != halt_code || subject.report.upgrade.is_none())
+            .map(|error| error_cause(&error.description))
+            .collect();
+
+        let message = match (errors, causes.as_slice()) {
+            ([], _) => description.to_owned(),
+            (_, []) => return,
+            (_, causes) => causes.join("; "),
+        };
+        let evidence = EvidenceSource::Field("status.lastErrors");
+        self.add(Finding::OperatorFailed(message), evidence);
+    }
+
     fn operator(&mut self, subject: &Subject<'_>) {
         let Subject {
             latest: etcd,
@@ -328,17 +349,7 @@ impl Judge {
             .as_ref()
             .filter(|it| it.state == "Error");
         if let Some(operation) = failed {
-            let errors = status.last_errors.iter().flatten();
-            let errors: Vec<_> = errors.map(|it| error_cause(&it.description)).collect();
-            let says = if errors.is_empty() {
-                operation.description.clone()
-            } else {
-                errors.join("; ")
-            };
-            self.add(
-                Finding::OperatorFailed(says),
-                EvidenceSource::Field("status.lastErrors"),
-            );
+            self.check_last_errors(subject, &operation.description);
         } else if let Some(condition) = conditions::find(status, Kind::Stalled) {
             self.add(
                 Finding::Stalled(condition.message.clone()),
