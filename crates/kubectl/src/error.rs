@@ -9,7 +9,7 @@ use druid_upgrade::problem::Diagnostic as _;
 use kube::config::InClusterError;
 use thiserror::Error;
 
-use crate::logic::query::problem::QueryProblem;
+use crate::logic::query::problem::{DELETED_ETCD_HINT, QueryProblem};
 use crate::logic::{InvalidChange, NotChosen, Unanswered};
 
 #[derive(Debug, Error)]
@@ -95,8 +95,7 @@ pub(super) enum KubectlError {
     },
     #[error(
         "Etcd {name} does not exist in namespace {namespace}; choose a namespace with -n, or see `kubectl druid \
-         list -A`. A deleted Etcd leaves its backups, and by default its PVCs; create it again with the same name and store \
-         to use them"
+         list -A`. {DELETED_ETCD_HINT}"
     )]
     NoEtcd { name: String, namespace: String },
     #[error("namespace {0} does not exist; choose another with -n")]

@@ -3,6 +3,10 @@
 use druid_upgrade::problem::Diagnostic;
 use thiserror::Error;
 
+/// Ends every error about a missing Etcd.
+pub const DELETED_ETCD_HINT: &str = "A deleted Etcd leaves its backups, and by default its PVCs; create it again with the \
+                                     same name and store to use them";
+
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum QueryProblem {
     /// The Etcd does not exist in the namespace, or you may not read it there. In a query, `-n` selects objects.
@@ -75,7 +79,7 @@ impl Diagnostic for QueryProblem {
                  specify it as {namespace}/{name}"
             ),
             Self::EtcdNotFound { name, .. } => {
-                format!("specify the Etcd as NAMESPACE/{name}; `kubectl druid list -A` lists all Etcds")
+                format!("specify the Etcd as NAMESPACE/{name}; `kubectl druid list -A` lists all Etcds. {DELETED_ETCD_HINT}")
             }
             Self::NoStatefulSet { etcd } => format!("run `kubectl druid doctor {etcd}`"),
             Self::NoBackupStore { .. } => {
