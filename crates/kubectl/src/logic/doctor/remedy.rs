@@ -333,7 +333,18 @@ impl Target<'_> {
         )];
         all.extend(down.iter().flat_map(|pod| self.repair_pod(pod)));
 
-        all.push(if may_recover {
+        // Without `--allow-data-loss`, a recovery fails unless every member reports its data.
+        let mut problems = down.iter().flat_map(|pod| &pod.problem);
+        let has_unavailable_node = problems.any(PodProblem::is_node_unavailable);
+
+        all.push(if may_recover && has_unavailable_node {
+            run(
+                "only if the unavailable nodes will not return: follow \
+                 docs/runbooks/quorum-loss.md#recovering-from-lost-nodes, and recover without their members, which loses \
+                 the writes that only they have",
+                self.druid("recover", "--confirm --allow-data-loss --wait"),
+            )
+        } else if may_recover {
             run(
                 "only if a majority has permanently lost its data: recover from the most up-to-date member, or from the \
                  backup if it is newer",
