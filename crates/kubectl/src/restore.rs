@@ -28,8 +28,8 @@ pub(super) async fn run(cluster: &Cluster, args: &RestoreArgs) -> Result<(), Kub
     task::run(&cluster, &restore_task(&etcd.name, config), &args.waiting).await
 }
 
-/// An interrupted command leaves its task running. If the command were repeated, a second task would stop the cluster again,
-/// drop the writes since the first restore, and print an undo command that only returns to the restored state.
+/// An interrupted command leaves its task running, and the operator rejects the task of a repeated command. Without
+/// `--wait`, that command would still exit with code 0.
 async fn require_no_other_restore(cluster: &Cluster, etcd: &str) -> Result<(), KubectlError> {
     let tasks = match cluster.all_tasks(Some(&cluster.namespace)).await {
         Ok(tasks) => tasks,

@@ -5,8 +5,9 @@
 //!
 //! Differences from etcd-druid v0.37.1:
 //!
-//! - Tasks of one Etcd are queued in creation order instead of being rejected as duplicates.
-//! - Transient failures are retried a bounded number of times, within one deadline for the entire task.
+//! - Tasks of one Etcd are queued in creation order instead of being rejected as duplicates, except a second restore.
+//! - A task waits for an Etcd that is starting, instead of being rejected.
+//! - Transient failures are retried within one deadline for the entire task.
 //! - A task that is unreadable or has an unknown operation can still be deleted.
 //! - A finished task has no finalizer.
 //! - The result is reported in `status.result`.
@@ -66,7 +67,7 @@ pub use queue::{claims, next_in_line, replaced_member};
 #[cfg(test)]
 pub(crate) use recovery::model::two_etcds::recovery_seed;
 
-use crate::arbiter::{Arbiter, Claim, Grant, Grants};
+use crate::arbiter::{Activity, Arbiter, Claim, Grant, Grants};
 pub use recovery::{
     Backup, ClaimRemoval, Deletion, EtcdMembers, Joined, MemberResources, Phase, Recovery,
     RecoveryCluster, RecoveryInputs, RecoveryStep, RemovableObject, Restore, Side,
@@ -84,31 +85,8 @@ const REQUEUE_INTERVAL: SignedDuration = SignedDuration::from_secs(30);
 /// The interval at which a task reads the stored grants, which are not watched.
 const GRANT_POLL_INTERVAL: SignedDuration = SignedDuration::from_secs(2);
 
-/// The retry policy of a task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// The maximum number of attempts.
-    pub attempts: u32,
-    pub backoff: Backoff,
-}
-
-impl Default for Limits {
-    /// Allows five attempts within 30 s if each fails immediately, which outlasts a sidecar restart.
-    fn default() -> Self {
-        Self {
-            attempts: 5,
-            backoff: Backoff::default(),
-        }
-    }
-}
-
-impl Limits {
-    /// Returns the retry delay after `failed` consecutive failures, or `None` if no attempt is left. `jitter` ranges
-    /// from 0 to 999.
-    pub fn again(&self, failed: u32, jitter: u16) -> Option<SignedDuration> {
-        (failed < self.attempts).then(|| self.backoff.wait(failed, jitter))
-    }
-}
+/// The delay between the attempts of a task. Only the task's deadline limits their number.
+pub const RETRY_BACKOFF: Backoff = Backoff::from_millis(2_000, 16_000);
 
 /// The observed state that the decision depends on.
 #[derive(Clone, Copy, Debug)]
@@ -205,10 +183,10 @@ pub struct Decision {
 }
 
 /// Returns the next step for a task. The decision is deterministic.
-pub fn decide(inputs: &TaskInputs<'_>, limits: &Limits, now: Timestamp) -> Decision {
+pub fn decide(inputs: &TaskInputs<'_>, backoff: &Backoff, now: Timestamp) -> Decision {
     let round = Round {
         inputs,
-        limits,
+        backoff,
         now,
     };
     Round::RULES
@@ -240,18 +218,19 @@ pub fn reject_repeated(
 /// The inputs of one decision, shared by all rules.
 struct Round<'a> {
     inputs: &'a TaskInputs<'a>,
-    limits: &'a Limits,
+    backoff: &'a Backoff,
     now: Timestamp,
 }
 
 impl Round<'_> {
     /// The rules in priority order. The first rule that returns a decision wins.
-    const RULES: [fn(&Self) -> Option<Decision>; 10] = [
+    const RULES: [fn(&Self) -> Option<Decision>; 11] = [
         Self::ignore_unreadable,
         Self::finalize_deleted,
         Self::expire_finished,
         Self::ensure_finalizer,
         Self::reject_unsupported,
+        Self::reject_second_restore,
         Self::yield_to_urgent_work,
         Self::report_progress,
         Self::record_result,
@@ -314,6 +293,25 @@ impl Round<'_> {
         Some(self.reject_or_fail(&TaskFailure::Unsupported(unsupported.clone())))
     }
 
+    /// Rejects a restore that would wait for another one. A retried pipeline or a repeated command creates such a task.
+    /// It would stop the cluster again, and drop the writes since the first restore.
+    fn reject_second_restore(&self) -> Option<Decision> {
+        let task = self.inputs.task;
+        let own = task.request();
+        if !task.waits() || own.activity != Activity::Restore {
+            return None;
+        }
+
+        let is_ahead = |other: &Claim| other.is_running || other.position() < own.position();
+        let first = self
+            .inputs
+            .others
+            .iter()
+            .find(|other| other.activity == Activity::Restore && is_ahead(other))?;
+        let failure = TaskFailure::SecondRestore(first.task.clone()?);
+        Some(self.end(&Change::rejected(&failure)))
+    }
+
     /// Fails a started task and cancels its attempt if more urgent work is waiting for it. An attempt that has
     /// returned is recorded first.
     fn yield_to_urgent_work(&self) -> Option<Decision> {
@@ -370,7 +368,7 @@ impl Round<'_> {
             .then(|| later(self.now, GRANT_POLL_INTERVAL))
     }
 
-    /// Records the result of an attempt. A transient failure is retried if attempts and time remain.
+    /// Records the result of an attempt. A transient failure is retried until the deadline.
     fn record_result(&self) -> Option<Decision> {
         let Stage::InProgress {
             started, failed, ..
@@ -391,9 +389,7 @@ impl Round<'_> {
                 if *attempt == 1 && failure.rejects() {
                     return Some(self.end(&Change::rejected(failure)));
                 }
-                let should_retry = failure.is_transient()
-                    && *attempt < self.limits.attempts
-                    && next < later(started, operation.limit);
+                let should_retry = failure.is_transient() && next < later(started, operation.limit);
                 Some(if should_retry {
                     let change = Change::retrying(failure, *attempt);
                     Decision {
@@ -411,16 +407,24 @@ impl Round<'_> {
     /// Keeps the task pending behind other tasks, without fetching the Etcd.
     fn wait_in_queue(&self) -> Option<Decision> {
         let arbiter = Arbiter::new(&Grants::default(), self.inputs.others.to_vec(), self.now);
-        let blocker = arbiter.arbitrate(&self.inputs.task.request()).err()?;
-        Some(self.wait_for(blocker, REQUEUE_INTERVAL))
+        let request = self.inputs.task.request();
+        let blocker = arbiter.arbitrate(&request).err()?;
+
+        // The blocker shows as a restore only after its admission, and a second restore must notice that before it ends.
+        let interval = if request.activity == Activity::Restore {
+            GRANT_POLL_INTERVAL
+        } else {
+            REQUEUE_INTERVAL
+        };
+        Some(self.wait(&Change::queued(blocker), interval))
     }
 
-    fn wait_for(&self, blocker: &Claim, interval: SignedDuration) -> Decision {
+    fn wait(&self, change: &Change, interval: SignedDuration) -> Decision {
         Decision {
             requeue_at: Some(later(self.now, interval)),
             // The task keeps its slot after a failed status write, and the blocker may be waiting for that slot.
             act: (*self.inputs.work == Work::Held).then_some(Act::Release),
-            ..self.write(&Change::queued(blocker))
+            ..self.write(change)
         }
     }
 
@@ -448,7 +452,17 @@ impl Round<'_> {
         let Some(etcd) = self.inputs.etcd else {
             return Some(act(Act::FetchEtcd));
         };
-        let cluster = match etcd.check_preconditions(operation, started.is_some()) {
+        let checked = etcd.check_preconditions(operation, started.is_some());
+
+        // A manifest can have the Etcd and its task. The wait has the task's timeout.
+        let waits_since = started.unwrap_or(self.inputs.task.created);
+        let can_wait = matches!(checked, Ok(_) | Err(TaskFailure::NotReady { .. }))
+            && self.now < later(waits_since, operation.limit);
+        if can_wait && etcd.must_start_before(operation) {
+            return Some(self.wait(&Change::awaits_start(started), GRANT_POLL_INTERVAL));
+        }
+
+        let cluster = match checked {
             Ok(cluster) => cluster,
             Err(failure) => return Some(self.reject_or_fail(&failure)),
         };
@@ -457,7 +471,7 @@ impl Round<'_> {
             .arbitrate(&self.inputs.task.request())
         {
             Ok(grant) => grant,
-            Err(blocker) => return Some(self.wait_for(blocker, GRANT_POLL_INTERVAL)),
+            Err(blocker) => return Some(self.wait(&Change::queued(blocker), GRANT_POLL_INTERVAL)),
         };
         if cluster.grants.is_held_by_controller()
             && started.is_some()
@@ -520,7 +534,7 @@ impl Round<'_> {
 
     /// Returns the delay after `failed` attempts. Jitter spreads the retries of tasks that failed together.
     fn retry_delay(&self, failed: u32) -> SignedDuration {
-        self.limits.backoff.wait(failed, self.inputs.task.jitter())
+        self.backoff.wait(failed, self.inputs.task.jitter())
     }
 
     /// Ends a task that cannot run: as `Failed` if it has started, and as `Rejected` otherwise.

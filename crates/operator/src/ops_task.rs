@@ -30,8 +30,9 @@ use std::num::NonZeroU16;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use druid_api::EtcdOpsTask;
-use druid_operator_core::ops_task::{Limits, PresentTasks, TaskMetrics};
+use druid_operator_core::ops_task::{PresentTasks, TaskMetrics};
 use druid_operator_core::render::HostPaths;
+use druid_util::backoff::Backoff;
 use druid_util::duration::GoDuration;
 use kube::Client;
 use kube::core::DeserializeGuard;
@@ -51,8 +52,8 @@ type Object = DeserializeGuard<EtcdOpsTask>;
 pub(crate) struct Settings {
     /// How many tasks are reconciled at once: `controllers.etcdOpsTask.concurrentSyncs`.
     pub(crate) concurrent_syncs: NonZeroU16,
-    /// The retry policy.
-    pub(crate) limits: Limits,
+    /// The delay between the attempts of a task.
+    pub(crate) backoff: Backoff,
     /// The namespace to watch, or `None` for all namespaces.
     pub(crate) namespace: Option<String>,
     /// All of the operator's namespaces, in which a recovery searches for a joined Etcd.

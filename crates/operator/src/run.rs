@@ -11,7 +11,7 @@ use druid_operator_core::Config;
 use druid_operator_core::config::{Election, Listen};
 use druid_operator_core::crd_check::DefinitionProblem;
 use druid_operator_core::images::{ImageVector, ImageVectorError};
-use druid_operator_core::ops_task::Limits;
+use druid_operator_core::ops_task::RETRY_BACKOFF;
 use druid_operator_core::permissions::{Permission, used};
 use druid_operator_core::render::{HostPaths, Release};
 use druid_util::duration::GoDuration;
@@ -280,7 +280,7 @@ fn tasks(
     let metrics_wait = config.compaction.map(|it| it.metrics_wait);
     ops_task::Settings {
         concurrent_syncs: NonZeroU16::try_from(workers).unwrap_or(NonZeroU16::MAX),
-        limits: Limits::default(),
+        backoff: RETRY_BACKOFF,
         namespace: None,
         watched: bounds.namespaces.clone(),
         host_paths: bounds.host_paths.clone(),

@@ -33,7 +33,7 @@ const ELECTION_GRACE: SignedDuration = SignedDuration::from_secs(5);
 const START_GRACE: SignedDuration = SignedDuration::from_mins(2);
 
 const NO_LEADER: &str = "NoLeader";
-const NOT_FORMED: &str = "QuorumNotFormed";
+pub(crate) const QUORUM_NOT_FORMED: &str = "QuorumNotFormed";
 const LOST: &str = "QuorumLost";
 const PODS_NOT_READY: &str = "PodsNotReady";
 const PODS_STARTING: &str = "PodsStarting";
@@ -114,7 +114,7 @@ impl Service {
                 "Too few members are known to determine whether the majority is ready",
             ),
             Self::SomePodsNotReady => (Truth::Unknown, PODS_NOT_READY, OUT_OF_SERVICE),
-            Self::FormingQuorum => (Truth::Unknown, NOT_FORMED, NO_QUORUM_YET),
+            Self::FormingQuorum => (Truth::Unknown, QUORUM_NOT_FORMED, NO_QUORUM_YET),
             Self::PodsStarting => (
                 Truth::Unknown,
                 PODS_STARTING,
@@ -130,7 +130,7 @@ impl Service {
                 NO_LEADER,
                 "No ETCD member is currently serving requests",
             ),
-            Self::NeverFormed => (Truth::False, NOT_FORMED, NO_QUORUM_YET),
+            Self::NeverFormed => (Truth::False, QUORUM_NOT_FORMED, NO_QUORUM_YET),
             Self::NoEndpoint => (Truth::False, PODS_NOT_READY, OUT_OF_SERVICE),
             Self::QuorumLost => (
                 Truth::False,
@@ -163,7 +163,7 @@ impl History {
         };
 
         match stored.reason.as_str() {
-            NOT_CHECKED | NOT_FORMED | PODS_STARTING => Self::Starting,
+            NOT_CHECKED | QUORUM_NOT_FORMED | PODS_STARTING => Self::Starting,
             NO_LEADER => Self::Electing {
                 since: stored.last_transition_time.at(),
             },

@@ -155,6 +155,20 @@ pub enum TaskFailure {
     Corrupt,
     #[error("a rolling update or scale-in is in progress; create a new task when it has finished")]
     Rolling,
+    #[error(
+        "the members run different etcd versions, and a defragmentation could corrupt one of them; finish the upgrade \
+         by removing spec.upgrade.holdLast or spec.upgrade.paused, or roll it back, and create a new task"
+    )]
+    MixedVersions {
+        /// Whether the task has already compacted or defragmented.
+        has_begun: bool,
+    },
+    /// Contains the name of the first task.
+    #[error(
+        "the restore task {0} has not finished, and a second restore would drop the writes that follow the first; \
+         check its result, and create a new task if you still need one"
+    )]
+    SecondRestore(String),
     /// The task was canceled for this more urgent work.
     #[error("interrupted for {0}; create a new task when that has finished")]
     Interrupted(String),
@@ -261,7 +275,8 @@ impl TaskFailure {
             | Self::JobUnknown { .. }
             | Self::JobFailed { .. }
             | Self::NotCompacted { .. } => "ERR_COMPACTION_JOB",
-            Self::Rolling => "ERR_UPGRADE_IN_PROGRESS",
+            Self::Rolling | Self::MixedVersions { .. } => "ERR_UPGRADE_IN_PROGRESS",
+            Self::SecondRestore(_) => "ERR_DUPLICATE_TASK",
             Self::Interrupted(_) => "ERR_INTERRUPTED",
             Self::Repeated(_) => "ERR_TASK_REPEATED",
             Self::Step { .. } => "ERR_MAINTENANCE",
@@ -321,7 +336,8 @@ impl TaskFailure {
             | Self::JobUnknown { .. }
             | Self::JobFailed { .. }
             | Self::NotCompacted { .. } => "failed to compact snapshots",
-            Self::Rolling => "an upgrade is in progress",
+            Self::Rolling | Self::MixedVersions { .. } => "an upgrade is in progress",
+            Self::SecondRestore(_) => "another restore is in progress",
             Self::Interrupted(_) => "task was interrupted",
             Self::Repeated(_) => "task was recreated",
             Self::Step { .. } => "maintenance failed",
@@ -334,6 +350,7 @@ impl TaskFailure {
             || matches!(
                 self,
                 Self::OneMember(_)
+                    | Self::MixedVersions { has_begun: false }
                     | Self::Repeated(_)
                     | Self::ReplacementRefused(_)
                     | Self::CaRotationRefused(_)
@@ -394,6 +411,8 @@ impl TaskFailure {
             | Self::JobFailed { .. }
             | Self::NotCompacted { .. }
             | Self::Corrupt
+            | Self::MixedVersions { .. }
+            | Self::SecondRestore(_)
             | Self::Interrupted(_)
             | Self::Repeated(_)
             | Self::UnexpectedResponse { .. } => false,

@@ -10,6 +10,7 @@ use super::failure::TaskFailure;
 use super::kind::{Kind, Operation};
 use super::policy::Requirement;
 use crate::arbiter::{Activity, Arbiter, Claim, Grants};
+use crate::assessment::QUORUM_NOT_FORMED;
 use crate::render::{Source, SpecError};
 use crate::status::auth;
 
@@ -43,6 +44,8 @@ pub struct Cluster {
     pub store: bool,
     /// The status and details of the condition `Ready`, unless it is `True`.
     not_ready: Option<(String, String)>,
+    /// Whether the Etcd is likely to become ready without help.
+    is_starting: bool,
     port: Result<(), i64>,
     /// Whether the condition `DatabaseSpaceAvailable` is false.
     is_full: bool,
@@ -113,6 +116,7 @@ impl Cluster {
             shared: !Source::of(object).is_empty(),
             store: backup.store.is_some(),
             not_ready: not_ready(conditions.unwrap_or_default()),
+            is_starting: is_starting(status.and_then(|it| find(it, conditions::Kind::Ready))),
             port: number.map(drop).ok_or(port),
             is_full: status
                 .and_then(|it| find(it, conditions::Kind::DatabaseSpaceAvailable))
@@ -151,6 +155,13 @@ fn not_ready(conditions: &[Condition]) -> Option<(String, String)> {
     })
 }
 
+/// A quorum that has not formed in time may still wait for its volumes or images.
+fn is_starting(ready: Option<&Condition>) -> bool {
+    ready.is_none_or(|ready| {
+        ready.status == Truth::Unknown.word() || ready.reason == QUORUM_NOT_FORMED
+    })
+}
+
 fn ca_keys(data_key: Option<&str>) -> Vec<String> {
     match data_key.filter(|it| !it.is_empty()) {
         Some(key) => vec![key.to_owned()],
@@ -165,6 +176,13 @@ pub fn any_ca_keys() -> Vec<String> {
 }
 
 impl EtcdLookup {
+    /// Returns whether the operation has to wait for the Etcd to start.
+    pub(super) fn must_start_before(&self, operation: &Operation) -> bool {
+        let requires = operation.kind.policy().requires;
+        requires.contains(&Requirement::Started)
+            && matches!(self, Self::Found(cluster) if cluster.is_starting)
+    }
+
     /// Returns the cluster if it meets the preconditions of the operation.
     pub(super) fn check_preconditions(
         &self,

@@ -21,7 +21,7 @@ use crate::arbiter::Activity;
 
 pub(super) const POLICY: Policy = Policy {
     activity: Activity::Maintenance,
-    requires: &[Requirement::Pods],
+    requires: &[Requirement::Pods, Requirement::Started],
 };
 
 pub(super) fn parse(config: &OnDemandMaintenance) -> Result<Timed<Maintenance>, Unsupported> {
@@ -175,7 +175,9 @@ impl Maintenance {
         let next = round.next(&statuses);
         // Under NOSPACE, the upgrade cannot finish, and no writes can make a member lag and need a raft snapshot.
         if next != defragment::Next::Finished && !cluster.has_alarm(AlarmKind::NoSpace) {
-            defragment::require_same_version(cluster).map_err(|_| TaskFailure::Rolling)?;
+            let has_begun = *result != TaskResult::default();
+            defragment::require_same_version(cluster)
+                .map_err(|_| TaskFailure::MixedVersions { has_begun })?;
             defragment::require_links(cluster)?;
         }
         Ok(match next {

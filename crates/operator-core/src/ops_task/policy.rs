@@ -17,6 +17,8 @@ pub(super) enum Requirement {
     Store,
     /// The condition `Ready` is true.
     Ready,
+    /// The task waits while the Etcd is starting or electing a leader.
+    Started,
     /// The members are not managed externally.
     Pods,
     /// The cluster has no members of another Etcd.

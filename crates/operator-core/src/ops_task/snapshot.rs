@@ -9,7 +9,7 @@ use crate::arbiter::Activity;
 
 pub(super) const POLICY: Policy = Policy {
     activity: Activity::Snapshot,
-    requires: &[Requirement::Store, Requirement::Ready],
+    requires: &[Requirement::Store, Requirement::Started, Requirement::Ready],
 };
 
 pub(super) fn parse(snapshot: &OnDemandSnapshot) -> Result<Timed<SnapshotRequest>, Unsupported> {

@@ -88,6 +88,16 @@ impl Change {
         )
     }
 
+    /// Reports that the Etcd is not ready yet. `started` is the time of the task's first attempt, if it had one.
+    pub(super) fn awaits_start(started: Option<Timestamp>) -> Self {
+        let (state, phase) = match started {
+            None => (State::Pending, Phase::Admit),
+            Some(_) => (State::InProgress, Phase::Execution),
+        };
+        let description = "Waiting for the Etcd to become ready".to_owned();
+        Self::new(state, phase, OperationProgress::InProgress, description)
+    }
+
     /// Reports the start of an attempt. Earlier errors stay in the status.
     pub(super) fn started(failed: u32) -> Self {
         let description = match failed {

@@ -71,7 +71,7 @@ fn decided(task: &Task, etcd: Option<&EtcdLookup>, others: &[Claim], work: &Work
         progress: &Progress::default(),
         wound_up: true,
     };
-    decide(&seen, &Limits::default(), now())
+    decide(&seen, &RETRY_BACKOFF, now())
 }
 
 const RUNNING: bool = true;
@@ -314,14 +314,9 @@ fn each_failed_precondition_has_a_code_and_cause() {
             "spec.backup.store",
         ),
         (
-            etcd(|it| condition(it, "Unknown")),
+            etcd(|it| condition(it, "False")),
             "ERR_ETCD_NOT_READY",
-            "is Unknown (Quorate: m)",
-        ),
-        (
-            etcd(|it| it["status"] = json!({})),
-            "ERR_ETCD_NOT_READY",
-            "is not set yet",
+            "is False (Quorate: m)",
         ),
         (
             etcd(|it| it["spec"]["replicas"] = json!(0)),
@@ -345,6 +340,59 @@ fn each_failed_precondition_has_a_code_and_cause() {
         assert_eq!(error.code, code);
         assert!(error.description.contains(named), "{}", error.description);
         assert_eq!(decision.act, Some(Act::Release));
+    }
+}
+
+#[test]
+fn task_waits_for_a_starting_etcd_until_its_timeout() {
+    let with_ready = |status: &str, reason: &str| {
+        etcd(|it| {
+            it["status"]["conditions"][0]["status"] = json!(status);
+            it["status"]["conditions"][0]["reason"] = json!(reason);
+        })
+    };
+    let defragmentation = json!({ "onDemandMaintenance": { "etcdDefragmentation": true } });
+
+    for starting in [
+        etcd(|it| it["status"] = json!({})),
+        with_ready("Unknown", "PodsStarting"),
+        with_ready("False", "QuorumNotFormed"),
+    ] {
+        for task in [full(), object(&defragmentation)] {
+            let decision = decided(&parsed(&task), Some(&starting), &[], &Work::None);
+            assert_eq!(decision.status.unwrap().state.as_deref(), Some("Pending"));
+            assert_eq!(decision.act, None);
+            assert!(decision.requeue_at.is_some());
+        }
+
+        let mut overdue = full();
+        overdue["metadata"]["creationTimestamp"] = json!("2026-11-24T10:05:00Z");
+        let decision = decided(&parsed(&overdue), Some(&starting), &[], &Work::None);
+        let status = decision.status.unwrap();
+        assert_eq!(status.state.as_deref(), Some("Rejected"));
+        assert_eq!(status.last_errors.unwrap()[0].code, "ERR_ETCD_NOT_READY");
+    }
+}
+
+#[test]
+fn restore_behind_another_restore_is_rejected() {
+    let mut restore = object(&json!({ "restore": { "revision": 5 } }));
+    restore["metadata"]["annotations"] = json!({ "druid.gardener.cloud/confirm-restore": "true" });
+    let restore = parsed(&restore);
+    let (before, after) = ("2026-11-24T10:19:00Z", "2026-11-24T10:20:01Z");
+
+    for (activity, created, is_running, state) in [
+        (Activity::Restore, before, WAITING, "Rejected"),
+        (Activity::Restore, after, RUNNING, "Rejected"),
+        (Activity::Restore, after, WAITING, "InProgress"),
+        (Activity::Snapshot, before, RUNNING, "Pending"),
+    ] {
+        let others = [Claim {
+            activity,
+            ..other("first", created, is_running)
+        }];
+        let decision = decided(&restore, Some(&etcd(|_| {})), &others, &Work::None);
+        assert_eq!(decision.status.unwrap().state.as_deref(), Some(state));
     }
 }
 
@@ -449,7 +497,7 @@ fn queue_state_follows_status_and_execution_slot() {
 }
 
 #[test]
-fn transient_failure_is_retried_until_attempts_or_time_run_out() {
+fn transient_failure_is_retried_until_the_deadline() {
     let unreached = TaskFailure::Unreached("refused".to_owned());
     let busy = |status| TaskFailure::NotTaken {
         status,
@@ -462,7 +510,7 @@ fn transient_failure_is_retried_until_attempts_or_time_run_out() {
         (busy(405), 1, started, true),
         (busy(503), 4, started, true),
         (busy(500), 1, started, false),
-        (unreached.clone(), 5, started, false),
+        (unreached.clone(), 9, started, true),
         (unreached, 1, long_ago, false),
         (TaskFailure::Request("r".to_owned()), 1, started, false),
     ] {
@@ -483,7 +531,7 @@ fn transient_failure_is_retried_until_attempts_or_time_run_out() {
                 "{text}"
             );
             let wait = decision.requeue_at.unwrap().duration_since(now());
-            let longest = SignedDuration::from_secs(2 << (number - 1));
+            let longest = SignedDuration::from_secs(16.min(2 << (number - 1)));
             assert!(wait <= longest && wait * 2 >= longest, "{text}: {wait}");
         } else {
             assert_eq!(status.state.as_deref(), Some("Failed"), "{text}");
@@ -635,7 +683,7 @@ fn step_results_are_reported_and_passed_to_the_next_attempt() {
             progress,
             wound_up: true,
         };
-        decide(&seen, &Limits::default(), now())
+        decide(&seen, &RETRY_BACKOFF, now())
     };
     let found = etcd(|_| {});
     let running =
@@ -947,7 +995,7 @@ fn recovery_is_cleaned_up_before_deletion() {
                 progress: &Progress::default(),
                 wound_up,
             };
-            let decision = decide(&seen, &Limits::default(), now());
+            let decision = decide(&seen, &RETRY_BACKOFF, now());
             assert_eq!(decision.act, Some(expected), "{task:?}");
         }
     }

@@ -10,7 +10,7 @@ use crate::arbiter::Activity;
 
 pub(super) const POLICY: Policy = Policy {
     activity: Activity::RestoreTest,
-    requires: &[Requirement::Store, Requirement::Ready],
+    requires: &[Requirement::Store, Requirement::Started, Requirement::Ready],
 };
 
 pub(super) fn parse(config: &VerifyBackup) -> Timed<bool> {

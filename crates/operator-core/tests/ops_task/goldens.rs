@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use druid_api::{Etcd, EtcdOpsTask};
 use druid_operator_core::arbiter::{Activity, Claim};
 use druid_operator_core::ops_task::{
-    Act, Attempt, Cluster, EtcdLookup, Kind, Limits, Progress, Task, TaskFailure, TaskInputs,
-    TaskOutput, Work, decide, parse_snapshot_response,
+    Act, Attempt, Cluster, EtcdLookup, Kind, Progress, RETRY_BACKOFF, Task, TaskFailure,
+    TaskInputs, TaskOutput, Work, decide, parse_snapshot_response,
 };
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -81,7 +81,7 @@ fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Claim], meets: &[
             progress: &Progress::default(),
             wound_up: true,
         };
-        let decision = decide(&seen, &Limits::default(), now);
+        let decision = decide(&seen, &RETRY_BACKOFF, now);
         let (status, act, requeue_at) = (decision.status, decision.act, decision.requeue_at);
         asked = false;
         if let Some(status) = status {
@@ -298,7 +298,7 @@ fn tasks_started_by_etcd_druid_are_resumed() {
         wound_up: true,
     };
     let now = began + SignedDuration::from_secs(30);
-    let decision = decide(&seen, &Limits::default(), now);
+    let decision = decide(&seen, &RETRY_BACKOFF, now);
     let Some(Act::Start(attempt)) = decision.act else {
         panic!("{decision:?}");
     };
@@ -317,7 +317,7 @@ fn tasks_started_by_etcd_druid_are_resumed() {
     };
     let at = |seconds| {
         let now = began + SignedDuration::from_secs(seconds);
-        decide(&seen, &Limits::default(), now)
+        decide(&seen, &RETRY_BACKOFF, now)
     };
     assert_eq!(at(3599).act, None);
     assert_eq!(

@@ -119,6 +119,8 @@ fn meanwhile() -> Vec<TaskFailure> {
         TaskFailure::Corrupt,
         TaskFailure::Members(text("Secret ns/client does not exist; create it")),
         TaskFailure::Rolling,
+        TaskFailure::MixedVersions { has_begun: false },
+        TaskFailure::SecondRestore("main-restore".to_owned()),
         TaskFailure::Repeated(text("ConfigMap main-druid-tasks")),
         TaskFailure::Interrupted(text("EtcdOpsTask replace-main-1")),
         TaskFailure::Step {

@@ -9,11 +9,11 @@ use druid_api::{
 };
 use druid_operator_core::arbiter::Claim;
 use druid_operator_core::ops_task::{
-    Act, Attempt, Cluster, Decision, EtcdLookup, Limits, Progress, Snapshot, State, Task,
-    TaskFailure, TaskInputs, TaskOutput, Work, decide,
+    Act, Attempt, Cluster, Decision, EtcdLookup, Progress, Snapshot, State, Task, TaskFailure,
+    TaskInputs, TaskOutput, Work, decide,
 };
 use druid_util::backoff::Backoff;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time as MetaTime;
 use serde_json::json;
 
@@ -22,15 +22,7 @@ const START: i64 = 1_795_000_000;
 /// The timeout of each task, in seconds.
 pub(crate) const LIMIT: i64 = 20;
 
-pub(crate) fn limits() -> Limits {
-    Limits {
-        attempts: 3,
-        backoff: Backoff {
-            first: SignedDuration::from_secs(2),
-            limit: SignedDuration::from_secs(4),
-        },
-    }
-}
+const BACKOFF: Backoff = Backoff::from_millis(2_000, 4_000);
 
 /// Returns an Etcd with the given readiness.
 fn cluster(ready: bool) -> &'static EtcdLookup {
@@ -232,13 +224,13 @@ impl ModelState {
             // Snapshot tasks write no member instructions.
             wound_up: true,
         };
-        let first = decide(&seen, &limits(), at(self.now));
+        let first = decide(&seen, &BACKOFF, at(self.now));
         if first.act != Some(Act::FetchEtcd) {
             return first;
         }
         assert_eq!(first.status, None);
         seen.etcd = Some(cluster(self.ready));
-        decide(&seen, &limits(), at(self.now))
+        decide(&seen, &BACKOFF, at(self.now))
     }
 
     /// Reconciles a task, and returns its requeue time.

@@ -88,7 +88,7 @@ impl<E> Context<E> {
             wound_up: !task.recovers && Confirmation::of(task).is_none()
                 || self.running_tasks.is_wound_up(task),
         };
-        decide(&inputs, &self.settings.limits, now)
+        decide(&inputs, &self.settings.backoff, now)
     }
 }
 

@@ -63,7 +63,7 @@ impl TaskController {
     ) -> Self {
         let settings = Settings {
             concurrent_syncs: 1.try_into().unwrap(),
-            limits: <_>::default(),
+            backoff: druid_operator_core::ops_task::RETRY_BACKOFF,
             namespace: None,
             watched: <_>::default(),
             instance: None,

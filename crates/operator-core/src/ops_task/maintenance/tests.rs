@@ -224,7 +224,7 @@ fn mixed_versions_are_defragmented_only_to_end_nospace() {
     let result = TaskResult::default();
     assert_eq!(
         next(&DEFRAGMENT, &result, &seen(mix)),
-        Err(TaskFailure::Rolling)
+        Err(TaskFailure::MixedVersions { has_begun: false })
     );
     assert_eq!(
         next(&DEFRAGMENT, &result, &alarmed(AlarmKind::NoSpace, mix)),

@@ -4,13 +4,12 @@ use std::fmt;
 use std::time::Duration;
 
 use druid_api::TaskSnapshot;
-use druid_operator_core::ops_task::{Limits, Sidecar, TaskFailure, is_transient_status};
+use druid_operator_core::ops_task::{RETRY_BACKOFF, Sidecar, TaskFailure, is_transient_status};
 use druid_sidecar_core::relay::SidecarRequest;
 use druid_upgrade::etcd::cluster::{Answered, SnapshotWork, Verifier};
 use druid_upgrade::etcd::member_files::MemberFiles;
 use druid_upgrade::refusal::Refusal;
 use futures_util::future::join_all;
-use jiff::SignedDuration;
 use kube::Client;
 use serde::Deserialize;
 use thiserror::Error;
@@ -20,6 +19,8 @@ use crate::sidecar_client::{self, Sidecars};
 
 /// The retry interval while the sidecar is verifying another snapshot.
 const BUSY_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// These attempts outlast a restart of the sidecar.
+const MAX_VERIFY_ATTEMPTS: u32 = 5;
 /// The timeout of cheap requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const WAL_READ_TIMEOUT: Duration = Duration::from_mins(1);
@@ -232,7 +233,7 @@ impl VerifyError {
     }
 }
 
-/// Requests the verification with the retry limits of a snapshot task, all within `timeout`. Each attempt
+/// Requests the verification, and retries transient errors, all within `timeout`. Each attempt
 /// finds the leader again. A busy sidecar is polled every `busy`, which does not count as a failure.
 async fn read(
     client: &Client,
@@ -242,7 +243,6 @@ async fn read(
     busy: Duration,
     timeout: Duration,
 ) -> Result<Verification, VerifyError> {
-    let limits = Limits::default();
     let (began, mut failed) = (Instant::now(), 0);
     loop {
         let left = timeout.saturating_sub(began.elapsed());
@@ -254,8 +254,8 @@ async fn read(
             Some(busy)
         } else {
             failed += 1;
-            let again = limits.again(failed, 0).filter(|_| why.is_transient());
-            again.map(SignedDuration::unsigned_abs)
+            let should_retry = why.is_transient() && failed < MAX_VERIFY_ATTEMPTS;
+            should_retry.then(|| RETRY_BACKOFF.delay(failed))
         };
         let wait = wait.filter(|it| began.elapsed() + *it < timeout);
         let Some(wait) = wait else { return Err(why) };

@@ -11,15 +11,14 @@ use test_support::etcd::free_ports;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: an API server"]
-async fn unreachable_sidecar_fails_the_task_after_retries() {
+async fn unreachable_sidecar_is_retried_until_the_deadline() {
     let fixture = Fixture::new("down").await;
     fixture.etcd("main", free_ports(1)[0]).await;
     let _operator = fixture.operator();
-    fixture
-        .snapshot("t", "main", json!({ "type": "full" }))
-        .await;
+    let delta = json!({ "type": "delta", "timeoutSecondsDelta": 10 });
+    fixture.snapshot("t", "main", delta).await;
     let status = fixture.state("t", "Failed").await;
-    assert_eq!(status["failedAttempts"], 4);
+    assert!(status["failedAttempts"].as_i64() > Some(5), "{status}");
     assert_eq!(codes(&status), ["ERR_EXECUTE_HTTP_REQUEST"; 3]);
     let text = status["lastErrors"][2]["description"].as_str().unwrap();
     assert!(
@@ -38,8 +37,7 @@ async fn unreachable_sidecar_fails_the_task_after_retries() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: an API server"]
 async fn sidecar_that_recovers_in_time_takes_the_snapshot() {
-    let mut fixture = Fixture::new("back").await;
-    fixture.limits.attempts = 30;
+    let fixture = Fixture::new("back").await;
     let mut sidecar = Sidecar::plain(&[]).await;
     fixture.etcd("main", sidecar.port).await;
     sidecar.stop();
@@ -169,8 +167,7 @@ async fn failed_precondition_rejects_the_task_without_a_request() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: an API server"]
 async fn etcd_failure_with_an_unreachable_sidecar_reports_both_reasons() {
-    let mut fixture = Fixture::new("outage").await;
-    fixture.limits.attempts = 100;
+    let fixture = Fixture::new("outage").await;
     fixture.etcd("main", free_ports(1)[0]).await;
     let _operator = fixture.operator();
     fixture

@@ -9,11 +9,10 @@ use druid_api::{Etcd, EtcdOpsTask, Kind};
 use druid_common::clock::now;
 use druid_operator_core::arbiter::{Activity, Arbiter, Claim};
 use druid_operator_core::etcds::state::State;
-use druid_operator_core::ops_task::{Limits, Sidecar, TaskFailure, ca_secret};
+use druid_operator_core::ops_task::{Sidecar, TaskFailure, ca_secret};
 use druid_operator_core::render::Identity;
 use druid_util::backoff::Backoff;
 use druid_util::duration::GoDuration;
-use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::events::v1::Event;
 use kube::api::{
@@ -77,7 +76,7 @@ pub(crate) struct Fixture {
     pub(crate) client: Client,
     pub(crate) namespace: String,
     pub(super) counts: Counts,
-    pub(super) limits: Limits,
+    pub(super) backoff: Backoff,
     pub(super) workers: u16,
     ports: Ports,
     pub(super) cluster: Arc<Cluster>,
@@ -123,13 +122,7 @@ impl Fixture {
             client,
             namespace: namespace.to_owned(),
             counts: Counts::default(),
-            limits: Limits {
-                attempts: 4,
-                backoff: Backoff {
-                    first: SignedDuration::from_millis(300),
-                    limit: SignedDuration::from_secs(1),
-                },
-            },
+            backoff: Backoff::from_millis(300, 1_000),
             workers: 3,
             ports: Ports::default(),
             cluster,
@@ -147,7 +140,7 @@ impl Fixture {
     pub(super) fn operator_that_finds(&self, sidecars: Sidecars) -> Operator {
         let settings = Settings {
             concurrent_syncs: NonZeroU16::new(self.workers).unwrap(),
-            limits: self.limits,
+            backoff: self.backoff,
             namespace: Some(self.namespace.clone()),
             watched: Namespaces(vec![self.namespace.clone()]),
             instance: Some("test".to_owned()),

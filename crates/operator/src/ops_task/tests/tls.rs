@@ -126,9 +126,8 @@ async fn sidecar_is_verified_with_the_ca_of_its_pods() {
         ("live", of("live"), "Succeeded", None),
     ] {
         stateful_set(&fixture, volumes).await;
-        fixture
-            .snapshot(name, "main", json!({ "type": "full" }))
-            .await;
+        let delta = json!({ "type": "delta", "timeoutSecondsDelta": 10 });
+        fixture.snapshot(name, "main", delta).await;
         let status = fixture
             .when(name, |it| it["status"]["state"] == state)
             .await["status"]
