@@ -16,9 +16,9 @@ pub struct Evidence {
     pub has_stateful_set: bool,
     /// Whether a member has registered in its Lease.
     pub has_run: bool,
-    /// The PVC of the second member. A single member of the cluster that left it would never reach quorum. The first
-    /// member's PVC is no obstacle: its sidecar keeps any data that it finds.
-    pub second_claim: Option<String>,
+    /// Whether an earlier Etcd of this name has left the PVC of a second member. That cluster needs all its members to
+    /// start together. The first member's PVC alone shows nothing: its sidecar keeps any data that it finds.
+    pub has_second_pvc: bool,
 }
 
 /// Returns the effective spec without `spec.bootstrap`, or `None` if [`next_phase`] has nothing to decide.
@@ -51,22 +51,21 @@ pub fn next_phase(
         Some(Starting | Completed) => Ok(phase),
         Some(Restoring) if evidence.has_run => Ok(Some(Starting)),
         Some(Restoring) if !is_requested && !exists => Ok(None),
-        Some(Restoring) => validate(etcd, None, now).map(|()| phase),
-        None if !exists && etcd.pending_restore().is_some() => {
-            validate(etcd, evidence.second_claim.clone(), now).map(|()| Some(Restoring))
+        Some(Restoring) => validate(etcd, now).map(|()| phase),
+        None if !exists && !evidence.has_second_pvc && etcd.pending_restore().is_some() => {
+            validate(etcd, now).map(|()| Some(Restoring))
         }
         None | Some(Skipped) => Ok(is_requested.then_some(Skipped)),
     }
 }
 
-fn validate(etcd: &Etcd, claim: Option<String>, now: Timestamp) -> Result<(), SpecErrors> {
+fn validate(etcd: &Etcd, now: Timestamp) -> Result<(), SpecErrors> {
     let mut problems = Spec::problems(etcd);
     let time = etcd.pending_restore().and_then(|it| it.time.as_ref());
     let future = time.filter(|it| it.at() > Some(now));
     problems.extend(future.map(|it| SpecError::RestoreTime {
         found: it.0.clone(),
     }));
-    problems.extend(claim.map(|claim| SpecError::VolumeExists { claim }));
     if problems.is_empty() {
         Ok(())
     } else {

@@ -176,11 +176,6 @@ pub enum SpecError {
     InvalidEncryptionAnnotation {
         cause: druid_api::EncryptionAnnotationError,
     },
-    /// A new Etcd with `spec.bootstrap` would reuse the PVCs of an earlier cluster.
-    #[error(
-        "spec.bootstrap is set, but PVC {claim} already exists and may hold the data of an earlier cluster"
-    )]
-    VolumeExists { claim: String },
     /// `spec.bootstrap` was removed before the backup was restored.
     #[error("spec.bootstrap was removed before the backup was restored")]
     BootstrapUnfinished,
@@ -323,7 +318,7 @@ impl SpecError {
             Self::SameStore => "spec.backup.store.prefix",
             Self::SameSecondaryStore => "spec.backup.secondaryStore.prefix",
             Self::Recipient { .. } => "spec.backup.encryption.recipients",
-            Self::VolumeExists { .. } | Self::BootstrapUnfinished => "spec.bootstrap",
+            Self::BootstrapUnfinished => "spec.bootstrap",
             Self::FewerThanMembers { .. } => "spec.replicas",
             Self::VolumeCheckFailed { .. }
             | Self::DataVersionUnknown
@@ -384,7 +379,6 @@ impl Diagnostic for SpecError {
             Self::KmsKey { .. } => "KmsKey",
             Self::Recipient { .. } => "Recipient",
             Self::InvalidEncryptionAnnotation { .. } => "InvalidEncryptionAnnotation",
-            Self::VolumeExists { .. } => "VolumeExists",
             Self::BootstrapUnfinished => "BootstrapUnfinished",
             Self::SecretMissing { .. } => "SecretMissing",
             Self::HostPath { .. } => "HostPath",
@@ -459,7 +453,6 @@ impl Diagnostic for SpecError {
             Self::KmsKey { field } => format!("remove {field}, and configure the bucket's default encryption"),
             Self::Recipient { .. } => "use the output of `age-keygen -y KEY_FILE`, which starts with age1".to_owned(),
             Self::InvalidEncryptionAnnotation { .. } => r#"use JSON such as {"secretRef":{"name":"etcd-backup-key"}}"#.to_owned(),
-            Self::VolumeExists { .. } => "remove spec.bootstrap to keep that data, or use another Etcd name".to_owned(),
             Self::BootstrapUnfinished => "set the field again; for an empty cluster, recreate the Etcd".to_owned(),
             Self::SecretMissing { field, name } => format!("create Secret `{name}`, or set {field} to an existing Secret"),
             Self::HostPath { .. } => {

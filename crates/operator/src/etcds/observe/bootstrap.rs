@@ -16,14 +16,14 @@ pub(crate) async fn evidence(
     let set = apis.stateful_set(key).await?;
     let has_stateful_set =
         set.is_some_and(|it| check_ownership(&it.metadata, &spec.identity).is_ok());
-    let second_claim = match spec.claim(1).filter(|_| !has_stateful_set) {
-        Some(name) => apis.claim(&key.namespace, &name).await?.map(|_| name),
-        None => None,
+    let has_second_pvc = match spec.claim(1).filter(|_| !has_stateful_set) {
+        Some(name) => apis.claim(&key.namespace, &name).await?.is_some(),
+        None => false,
     };
     Ok(Evidence {
         has_stateful_set,
         has_run: has_run(apis, key, spec).await?,
-        second_claim,
+        has_second_pvc,
     })
 }
 

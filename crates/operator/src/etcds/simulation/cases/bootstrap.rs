@@ -207,9 +207,8 @@ fn a_refused_restore_is_reported_and_can_be_corrected() {
 }
 
 #[test]
-fn a_future_time_and_leftover_volumes_are_refused_before_anything_is_created() {
+fn a_future_time_is_refused_before_anything_is_created() {
     case(true, async |it| {
-        it.put_object("persistentvolumeclaims", "c-c-1", json!({ "metadata": {} }));
         it.create_clone(|spec| {
             spec["bootstrap"]["restore"]["revision"] = Value::Null;
             spec["bootstrap"]["restore"]["time"] = json!("2099-01-01T00:00:00Z");
@@ -217,15 +216,27 @@ fn a_future_time_and_leftover_volumes_are_refused_before_anything_is_created() {
         let before = it.cluster().server.objects.len();
         it.wait(5).await;
         let errors = it.errors("c");
-        assert!(
-            errors.contains("2099") && errors.contains("PVC c-c-1"),
-            "{errors}"
-        );
+        assert!(errors.contains("2099"), "{errors}");
         assert_eq!(it.cluster().server.objects.len(), before);
         it.assert_no_writes().await;
         it.edit_clone(|spec| spec["bootstrap"] = bootstrap());
-        it.delete("persistentvolumeclaims", "c-c-1".to_owned());
         it.await_clone(3).await;
+    });
+}
+
+#[test]
+fn a_recreated_clone_starts_all_members_on_its_pvcs() {
+    case(true, async |it| {
+        it.put_object("persistentvolumeclaims", "c-c-1", json!({ "metadata": {} }));
+        it.create_clone(|_| {});
+        it.wait(30).await;
+
+        assert_eq!(it.versions("c").len(), 3);
+        assert!(!it.uses_source("c") && it.errors("c") == "null");
+        assert_eq!(
+            it.condition("c", "Bootstrapped")["reason"],
+            "BootstrapSkipped"
+        );
     });
 }
 
