@@ -37,7 +37,7 @@ use std::fmt;
 use druid_api::annotation;
 use druid_api::names::EVICTIONS_BLOCKED_BY;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, Volume};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::{Value, json};
@@ -58,6 +58,8 @@ pub enum EvictionBlocker {
     Hold,
     /// This pod can be Ready although its member is restarting in place, or is leaving the cluster.
     StoppingPod(String),
+    /// The pod template mounts this Secret, with which a member cannot start.
+    UnusableSecret(String),
 }
 
 impl EvictionBlocker {
@@ -74,8 +76,26 @@ impl fmt::Display for EvictionBlocker {
             Self::Activity(claim) => claim.fmt(f),
             Self::Hold => f.write_str("the pause or hold of the upgrade"),
             Self::StoppingPod(pod) => write!(f, "the shutdown of the member in pod {pod}"),
+            Self::UnusableSecret(name) => {
+                write!(f, "Secret {name}, with which no member can start")
+            }
         }
     }
+}
+
+/// Returns whether the pods of this template mount the Secret.
+pub fn mounts_secret(template: &PodTemplateSpec, secret: &str) -> bool {
+    let volumes = template.spec.iter().flat_map(|pod| &pod.volumes).flatten();
+    volumes
+        .flat_map(secrets_of_volume)
+        .any(|name| name == secret)
+}
+
+fn secrets_of_volume(volume: &Volume) -> impl Iterator<Item = &String> {
+    let plain = volume.secret.iter().flat_map(|source| &source.secret_name);
+    let projections = volume.projected.iter().flat_map(|it| &it.sources).flatten();
+    let projected = projections.filter_map(|source| Some(&source.secret.as_ref()?.name));
+    plain.chain(projected)
 }
 
 /// Returns the `minAvailable` that refuses all evictions, or `None` for a single member, which has no quorum to protect.

@@ -12,12 +12,21 @@ use kube::ResourceExt as _;
 
 use crate::etcds::observe::objects::is_leaving;
 use crate::etcds::observe::view::EtcdView;
+use crate::etcds::plan::progress::SecretsResult;
 
 /// Returns why no member may be evicted now.
-pub(crate) fn eviction_blocker(view: &EtcdView<'_>, leases: &[Lease]) -> Option<EvictionBlocker> {
+pub(crate) fn eviction_blocker(
+    view: &EtcdView<'_>,
+    leases: &[Lease],
+    secrets: &SecretsResult,
+) -> Option<EvictionBlocker> {
     let holder = view.state.grants.holder();
     if let Some(activity) = holder.and_then(EvictionBlocker::for_activity) {
         return Some(activity);
+    }
+
+    if let Some(name) = &secrets.preventing_restarts {
+        return Some(EvictionBlocker::UnusableSecret(name.clone()));
     }
 
     // An activity that is overdue, suspended or interrupted releases its grant, but its last step can still have effects.

@@ -69,6 +69,8 @@ pub(crate) struct SecretsResult {
     pub(crate) expiries: Option<Expiries>,
     /// Why a Secret of `spec.auth` cannot be used.
     pub(crate) unusable_auth_secret: Option<String>,
+    /// The name of a mounted Secret with which a member cannot start.
+    pub(crate) preventing_restarts: Option<String>,
     pub(crate) failures: Vec<Failure>,
     pub(crate) spec_errors: Vec<SpecError>,
 }

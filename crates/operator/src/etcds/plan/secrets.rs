@@ -1,5 +1,5 @@
 //! Evaluates the Secrets that an Etcd's pods use. A defect that would keep a restarted member from starting blocks all
-//! changes to pods.
+//! changes to pods, and evictions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -7,6 +7,7 @@ use std::fmt::Display;
 use druid_common::clock::now;
 use druid_common::expiry::expiry;
 use druid_common::web::certificates::{key, provider};
+use druid_operator_core::etcds::evictions::mounts_secret;
 use druid_operator_core::render::{
     self, Ca, HostPaths, Provider, SecretKey, Spec, TLS_CERTIFICATE,
 };
@@ -86,6 +87,32 @@ pub(crate) fn unusable_auth_secret(spec: &Spec, secrets: &Secrets) -> Option<Str
     }
     let defect = "has no RSA private key of at least 2048 bits in PEM format, so a member that stops cannot restart";
     Some(describe_defect(secrets, location, defect))
+}
+
+/// Returns a Secret with which an evicted member could not start again. A Secret that only a refused spec references is
+/// harmless, because the new pod gets the current template.
+pub(crate) fn secret_preventing_restarts(view: &EtcdView<'_>, secrets: &Secrets) -> Option<String> {
+    let template = view.pod_template()?;
+    let mut names = secret_names(view);
+    names.retain(|name| !secrets.contains_key(name));
+
+    if let Some(location) = view.spec().jwt_key()
+        && !is_rsa_key(value_at(secrets, location))
+    {
+        names.insert(location.secret.clone());
+    }
+
+    if let Ok(pods) = &view.spec().pods {
+        let client = pods.client_tls.iter().map(|tls| (&tls.ca, &tls.server));
+        let peer = pods.peer_tls.iter().map(|tls| (&tls.ca, &tls.server));
+        for (ca, server) in client.chain(peer) {
+            if check_bundle(view, secrets, ca, server).is_err() {
+                names.insert(ca.secret.clone());
+            }
+        }
+    }
+
+    names.into_iter().find(|name| mounts_secret(template, name))
 }
 
 fn value_at<'a>(secrets: &'a Secrets, location: &SecretKey) -> &'a [u8] {

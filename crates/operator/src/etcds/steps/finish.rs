@@ -25,7 +25,7 @@ use crate::etcds::observe::observer::Observer;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::budget::eviction_blocker;
 use crate::etcds::plan::grants::settled_grants;
-use crate::etcds::plan::progress::{MaintenanceResult, Progress};
+use crate::etcds::plan::progress::{MaintenanceResult, Progress, SecretsResult};
 use crate::etcds::report::outcome::outcome;
 use crate::etcds::report::requeue::{Requeue, requeue};
 use crate::etcds::writer::{StateChange, StateWriter};
@@ -68,7 +68,7 @@ pub(crate) async fn finish(
     let mut leases = apis.leases(writer.key()).await?;
     let view = writer.view(desired, observer);
     fence_replaced_members(apis, &view, &leases).await?;
-    settle_budget(apis, &view, &writer, &leases).await?;
+    settle_budget(apis, &view, &writer, &leases, progress.secrets).await?;
     let data_policy = publish_data_policy(apis, &view, &leases).await?;
     let sharing = assess_sharing(apis, &view, &leases).await?;
     let has_role_changed = sharing.iter().any(|sharing| sharing.role != view.role());
@@ -123,13 +123,14 @@ async fn settle_budget(
     view: &EtcdView<'_>,
     writer: &StateWriter<'_>,
     leases: &[Lease],
+    secrets: &SecretsResult,
 ) -> Result<(), ReconcileError> {
     let Some(budget) = read_budget(apis, view.etcd).await? else {
         return Ok(());
     };
 
     if let Some(min_available) = view.observed.objects.blocking_min_available()
-        && let Some(blocker) = eviction_blocker(view, leases)
+        && let Some(blocker) = eviction_blocker(view, leases, secrets)
     {
         keep_evictions_blocked(apis, &budget, &blocker, min_available).await?;
     } else if is_blocking(&budget) {

@@ -15,8 +15,8 @@ use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::peer_tls::{next_peer_stage, peer_url_updates};
 use crate::etcds::plan::progress::{Progress, SecretsResult, refusal};
 use crate::etcds::plan::secrets::{
-    Secrets, certificate_expiries, host_paths, secret_names, unusable_auth_secret,
-    with_current_bundles,
+    Secrets, certificate_expiries, host_paths, secret_names, secret_preventing_restarts,
+    unusable_auth_secret, with_current_bundles,
 };
 use crate::etcds::writer::{StateChange, StateWriter};
 use crate::request::ApiError;
@@ -122,6 +122,7 @@ async fn read_secrets(
     {
         secrets.insert(auth.own.secret.clone(), created);
     }
+    result.preventing_restarts = secret_preventing_restarts(view, &secrets);
     result.unusable_auth_secret = unusable_auth_secret(view.spec(), &secrets);
     if let Some(why) = &result.unusable_auth_secret {
         result.failures.push(refusal(view.key, why));

@@ -12,7 +12,7 @@ use crate::etcds::simulation::{Action, Node, Simulation, seconds};
 const BUDGETS: &str = "poddisruptionbudgets";
 
 impl Simulation {
-    fn eviction_blocker(&self) -> Option<String> {
+    pub(super) fn eviction_blocker(&self) -> Option<String> {
         let budget = self.get(BUDGETS, "a");
         let blocker = budget["metadata"]["annotations"][EVICTIONS_BLOCKED_BY].as_str();
         assert_eq!(

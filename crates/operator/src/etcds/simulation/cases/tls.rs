@@ -62,8 +62,10 @@ fn only_a_valid_bundle_with_other_cas_replaces_the_pods() {
         for bundle in invalid {
             assert_eq!(write(it, "ca", "ca.crt", &bundle).await, 0);
             assert!(it.errors("a").contains("the CA bundle"), "{bundle}");
+            assert!(it.eviction_blocker().unwrap().starts_with("Secret ca,"));
         }
         assert_eq!(write(it, "ca", "ca.crt", &old).await, 0);
+        assert_eq!(it.eviction_blocker(), None);
         assert_eq!(write(it, "ca", "ca.crt", &format!("{old}{new}")).await, 3);
         let reformatted = format!("# Comment\n{new}\n{old}{new}").replace('\n', "\r\n");
         assert_eq!(write(it, "ca", "ca.crt", &reformatted).await, 0);
