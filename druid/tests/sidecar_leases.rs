@@ -1,5 +1,6 @@
 //! Tests of the Leases of `druid server` against a real API server.
 
+mod hibernation;
 mod recovery;
 mod relay;
 

@@ -26,7 +26,7 @@ use druid_upgrade::etcd::cluster::{Answer, ClusterState};
 use druid_upgrade::etcd::member::MemberName;
 
 pub use self::activity::{Explanation, RunningTask};
-pub use self::backups::{Backup, BackupHealth, BackupPlan, SnapshotLease};
+pub use self::backups::{BACKUP_FAILED, Backup, BackupHealth, BackupPlan, SnapshotLease};
 pub use self::members::{Member, MemberReason, MemberState};
 pub use self::service::Service;
 pub(crate) use self::service::{NOT_CHECKED, QUORUM_NOT_FORMED, is_overdue};

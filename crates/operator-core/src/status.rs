@@ -23,7 +23,7 @@
 //!   are not late just after a hibernation.
 //! - `ClusterIDMismatch` counts only running members.
 //! - `status.ready` stays true while a defragmentation takes one member out of the client Service.
-//! - Nothing changes during hibernation, not even transition times.
+//! - Nothing changes during hibernation, not even transition times, unless the final delta snapshot has failed.
 //! - A pod's own revision determines whether it is updated, because the counters of a StatefulSet never converge with
 //!   `OnDelete`. `currentReplicas` counts the pods that need no update, and `replicas` counts all pods.
 //! - `ScaleOperationComplete` returns to `True` when the new members serve, not when their pods are requested. After a
@@ -61,7 +61,9 @@ use jiff::{SignedDuration, Timestamp};
 
 use self::start_problems::{not_all_ready, start_problems, start_reports};
 pub(crate) use crate::assessment::NOT_CHECKED;
-use crate::assessment::{Assessment, Explanation, Member, Service, Timing, assess, is_overdue};
+use crate::assessment::{
+    Assessment, Backup, Explanation, Member, Service, Timing, assess, is_overdue,
+};
 pub use events::backup_events;
 pub use history::RECENT_FORK_REASON;
 pub use inputs::{ClaimWarning, Lookup, ScaleIn, StatefulSet, StatusInputs};
@@ -224,11 +226,19 @@ fn hibernated(inputs: &StatusInputs) -> Vec<Finding> {
     let has_run =
         find(&inputs.previous, Kind::Ready).is_some_and(|ready| *ready != awaiting_operator());
 
+    // A sidecar may upload its final delta snapshot for as long as its pod exists.
+    let backup = inputs.backup.as_ref().filter(|_| inputs.pods.is_empty());
+    let mut incomplete_backup = backup.and_then(Backup::incomplete_hibernation);
+
     BY_STATUS
         .into_iter()
         .filter(|kind| *kind != Kind::BackupReady || inputs.backup.is_some())
         .filter(|kind| *kind != Kind::Ready || has_run)
         .map(|kind| {
+            if let Some(finding) = incomplete_backup.take_if(|finding| finding.kind == kind) {
+                return finding;
+            }
+
             let before = find(&inputs.previous, kind);
             let status = before.map_or(Truth::Unknown.word(), |before| &before.status);
             Finding {

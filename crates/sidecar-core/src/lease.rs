@@ -10,7 +10,7 @@ use druid_util::lines::{MAX_ERROR_CHARS, excerpt};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::relay;
+use super::{hibernation, relay};
 
 /// The annotation that shows whether all peer URLs of a member use `https`.
 pub const TLS_ENABLED: &str = "member.etcd.gardener.cloud/tls-enabled";
@@ -152,6 +152,7 @@ pub fn heartbeat(beat: &Heartbeat, now: Timestamp) -> Value {
     json!({
         "metadata": {"annotations": {
             TLS_ENABLED: tls.to_string(), START: null, KEEP_VOLUMES: null, relay::PREFIX: renewed,
+            hibernation::LAST_REVISION: null,
         }},
         "spec": {
             "holderIdentity": format!("{}:{:x}:{role}", beat.member, beat.cluster),

@@ -7,7 +7,7 @@
 //!   snapshot), [`replaced_objects`] (a StatefulSet from a backup), [`shared`] (a move), and [`recovery`] and [`fence`]
 //!   (orders after quorum loss).
 //! - Starting etcd: [`argv`] (Go-style flags), [`handshake`] (when etcd may start) and [`config`].
-//! - Stopping etcd: [`shutdown`].
+//! - Stopping etcd: [`shutdown`], and [`hibernation`] if all members stop.
 //! - Communication with the operator: [`lease`], [`data_loss`], [`corruption`] and [`relay`] (calls through the Lease).
 //! - The HTTP API: [`snapshot`], [`member`] and [`metrics`]. [`druid_util::routes`] has its access rules.
 
@@ -24,6 +24,7 @@ pub mod defragment;
 pub mod discovery;
 pub mod fence;
 pub mod handshake;
+pub mod hibernation;
 pub mod history;
 pub mod initialize;
 pub mod kubeconfig;

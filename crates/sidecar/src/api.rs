@@ -14,6 +14,7 @@ use druid_etcd::compare::hash_timeout;
 use druid_etcd::{hashing, observe};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::auth::service_gate;
+use druid_sidecar_core::hibernation;
 use druid_sidecar_core::initialize::ValidationMode;
 use druid_sidecar_core::member::MemberResponse;
 use druid_sidecar_core::metrics::Gauge;
@@ -34,6 +35,7 @@ use super::auth::service_gate::ServiceGate;
 use super::clients::Clients;
 use super::data::{DataError, DataVolume};
 use super::delegate::{self, Delegate};
+use super::hibernation::Hibernation;
 use super::initialization::{Initialization, StartRequest};
 use super::leadership::{Leadership, Refresh, stays_unknown};
 use super::links::LinkGate;
@@ -87,6 +89,7 @@ pub(crate) struct Api {
     pub(crate) initialization: Arc<Initialization>,
     pub(crate) service_gate: ServiceGate,
     pub(crate) link_gate: LinkGate,
+    pub(crate) hibernation: Hibernation,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) refresh: Refresh,
     pub(crate) snapshots: Option<Arc<MemberSnapshots>>,
@@ -128,6 +131,10 @@ impl Api {
                 serve::text(StatusCode::OK, self.initialization.status().to_string())
             }
             service_gate::ROUTE => self.service_gates().await,
+            hibernation::ROUTE => {
+                let is_requested = self.hibernation.is_requested().await;
+                serve::text(StatusCode::OK, is_requested.to_string())
+            }
             "/config" => self.config().await,
             "/config/mounted" => match self.source.text() {
                 Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),

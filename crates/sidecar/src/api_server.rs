@@ -1,5 +1,5 @@
-//! A minimal Kubernetes client that gets, patches and watches one Lease, and reads one pod. A full client library would
-//! use more memory than the rest of the sidecar.
+//! A minimal Kubernetes client that gets, patches and watches one Lease, and reads one pod and one `StatefulSet`. A full
+//! client library would use more memory than the rest of the sidecar.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -131,10 +131,21 @@ impl ApiServer {
 
     /// Returns a pod, or `None` if it cannot be read.
     pub(crate) async fn pod(&self, name: &str, deadline: Duration) -> Option<Value> {
-        let url = format!(
-            "{}/api/v1/namespaces/{}/pods/{name}",
-            self.access.server, self.namespace
+        let path = format!("api/v1/namespaces/{}/pods/{name}", self.namespace);
+        self.object(&path, deadline).await
+    }
+
+    /// Returns a `StatefulSet`, or `None` if it cannot be read.
+    pub(crate) async fn stateful_set(&self, name: &str, deadline: Duration) -> Option<Value> {
+        let path = format!(
+            "apis/apps/v1/namespaces/{}/statefulsets/{name}",
+            self.namespace
         );
+        self.object(&path, deadline).await
+    }
+
+    async fn object(&self, path: &str, deadline: Duration) -> Option<Value> {
+        let url = format!("{}/{path}", self.access.server);
         let request = self.request_to(&Method::GET, url, Bytes::new()).ok()?;
         let http_client = self.http_client().ok()?;
         let answer = http_client.send(request, deadline).await.ok()?;

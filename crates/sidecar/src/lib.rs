@@ -24,6 +24,7 @@ mod defragment;
 mod delegate;
 mod fence;
 mod heartbeat;
+mod hibernation;
 mod initialization;
 mod leader_watch;
 mod leaderless;
@@ -78,6 +79,7 @@ use backup_services::BackupServicesError;
 use clients::{Clients, ClientsError};
 use defragment::{Defragmenter, Schedule, ScheduleError};
 use delegate::Delegate;
+use hibernation::Hibernation;
 use initialization::{Initialization, Initializer, StartRequest};
 use leader_watch::LeaderWatch;
 use leadership::{Leadership, Refresh};
@@ -243,10 +245,15 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     shutdown::await_signal()
         .await
         .map_err(ServerError::Signals)?;
-    stop.send_replace(true);
-    if let Some(snapshots) = snapshots {
-        let role = shared.leadership.borrow().clone();
-        shutdown::back_up_last_writes(snapshots.as_ref(), &shared.clients, role).await;
+    match snapshots {
+        Some(snapshots) => {
+            shared
+                .stop_with_backups(&snapshots, &stop, &mut tasks)
+                .await
+        }
+        None => {
+            stop.send_replace(true);
+        }
     }
     if let Some(lease_updates) = lease_updates {
         shutdown::await_final_report(lease_updates).await;
@@ -278,9 +285,15 @@ impl Prepared {
         dir.finish_swap(druid_common::clock::now())?;
         let clients = Arc::new(clients.with_database(dir.database()));
         let (sender, leadership) = watch::channel(Leadership::default());
+        let leases = Arc::new(Leases::new(environment.api_server()?));
         let shared = Shared {
+            hibernation: Hibernation {
+                leases: Arc::clone(&leases),
+                source: source.clone(),
+                pod: environment.pod.clone(),
+            },
             source,
-            leases: Arc::new(Leases::new(environment.api_server()?)),
+            leases,
             metrics: SharedMetrics::new([clients.local_endpoint().as_str()]),
             monitor: Arc::new(maintenance::Monitor::new(dir.clone())),
             clients,
@@ -329,6 +342,7 @@ struct Shared {
     source: Source,
     clients: Arc<Clients>,
     leases: Arc<Leases>,
+    hibernation: Hibernation,
     metrics: SharedMetrics,
     monitor: Arc<maintenance::Monitor>,
     leadership: watch::Receiver<Leadership>,
@@ -359,6 +373,7 @@ impl Shared {
                 Arc::clone(&self.leases),
                 self.source.clone(),
             ),
+            hibernation: self.hibernation.clone(),
             initialization,
             leadership: self.leadership.clone(),
             snapshots,
@@ -417,6 +432,34 @@ impl Shared {
                 self.leadership.clone(),
             ));
         }
+    }
+
+    /// Stops the HTTP server with `stop`, and stores the member's last writes.
+    async fn stop_with_backups(
+        &self,
+        snapshots: &MemberSnapshots,
+        stop: &watch::Sender<bool>,
+        tasks: &mut JoinSet<()>,
+    ) {
+        let signaled_at = tokio::time::Instant::now();
+
+        if self.hibernation.is_requested().await {
+            // The server keeps running meanwhile, because `start-etcd` learns of the hibernation from it.
+            let last_revision = shutdown::await_hibernation(&self.clients).await;
+            stop.send_replace(true);
+
+            // A heartbeat would remove the record.
+            tasks.abort_all();
+            if let Some(revision) = last_revision {
+                self.hibernation.record_last_revision(revision).await;
+            }
+        } else {
+            stop.send_replace(true);
+            let role = self.leadership.borrow().clone();
+            shutdown::await_leader_stop(&self.clients, &role).await;
+        }
+
+        shutdown::back_up_last_writes(snapshots, signaled_at).await;
     }
 
     /// Spawns the task that updates the snapshot Leases. It ends after reporting the final snapshot.

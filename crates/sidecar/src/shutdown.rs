@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use druid_etcd::Kind;
 use druid_etcd::shutdown::DRAIN_TIME;
-use druid_etcd::{Client, Kind};
+use druid_etcd_format::Revision;
+use druid_sidecar_core::hibernation::LEADER_WAIT;
 use druid_sidecar_core::shutdown::{SERVICE_REMOVAL_TIME, TRANSFER_TIMEOUT};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
@@ -23,6 +25,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest time for which `start-etcd` keeps the client port open after its own SIGTERM.
 const ETCD_STOP_TIMEOUT: Duration = SERVICE_REMOVAL_TIME.saturating_add(TRANSFER_TIMEOUT);
+/// The same in a hibernation.
+const HIBERNATION_STOP_TIMEOUT: Duration = LEADER_WAIT.saturating_add(REQUEST_TIMEOUT);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -47,28 +51,22 @@ pub(crate) async fn await_signal() -> std::io::Result<()> {
     Ok(())
 }
 
-/// Uploads the final delta snapshot, and stops the snapshotter.
-///
-/// A leader keeps accepting writes while its pod leaves the Service. If all pods are deleted at once, no later leader
-/// backs them up, so the snapshotter keeps running until etcd has stopped serving.
-pub(crate) async fn back_up_last_writes(
-    snapshots: &MemberSnapshots,
-    clients: &Clients,
-    role: Leadership,
-) {
-    let started = Instant::now();
-
-    if role == Leadership::Leads && runs_in_pod() && may_serve_after_sigterm(clients).await {
-        tracing::info!("waiting for etcd to stop before the final delta snapshot");
-        match timeout(ETCD_STOP_TIMEOUT, await_closed_port(&clients.local())).await {
-            Ok(()) => sleep(DRAIN_TIME).await,
-            Err(_) => {
-                tracing::info!("etcd is still running; the next sidecar continues the backup");
-            }
-        }
+/// Waits until a leader has stopped accepting writes, which it does only after its pod has left the Service. If all pods
+/// are deleted at once, no later leader backs up those writes.
+pub(crate) async fn await_leader_stop(clients: &Clients, role: &Leadership) {
+    if *role == Leadership::Leads && runs_in_pod() && may_serve_after_sigterm(clients).await {
+        await_etcd_stop(clients, ETCD_STOP_TIMEOUT).await;
     }
+}
 
-    let remaining = FINAL_DELTA_TIMEOUT.saturating_sub(started.elapsed());
+/// Waits until the member has stopped for a hibernation, and returns the last revision that it has reported.
+pub(crate) async fn await_hibernation(clients: &Clients) -> Option<Revision> {
+    await_etcd_stop(clients, HIBERNATION_STOP_TIMEOUT).await
+}
+
+/// Uploads the final delta snapshot, and stops the snapshotter. `signaled_at` is the time of SIGTERM.
+pub(crate) async fn back_up_last_writes(snapshots: &MemberSnapshots, signaled_at: Instant) {
+    let remaining = FINAL_DELTA_TIMEOUT.saturating_sub(signaled_at.elapsed());
     let finish = snapshots.finish(remaining);
     if timeout(remaining + SNAPSHOTTER_EXIT_TIMEOUT, finish)
         .await
@@ -99,13 +97,26 @@ async fn leads_other_voters(clients: &Clients) -> Result<bool, druid_etcd::Error
     Ok(status.leader == status.id && clients.has_other_voters().await?)
 }
 
-/// A response or a timeout shows that the port is open. Only a refused connection shows that it is closed.
-async fn await_closed_port(etcd: &Client) {
-    loop {
-        let status = etcd.status(REQUEST_TIMEOUT).await;
-        if status.is_err_and(|error| matches!(error.kind, Kind::Unreachable(_))) {
-            return;
+/// Returns the last revision that etcd has reported before it closed its port, or before `limit`.
+async fn await_etcd_stop(clients: &Clients, limit: Duration) -> Option<Revision> {
+    tracing::info!("waiting for etcd to stop before the final delta snapshot");
+    let etcd = clients.local();
+    let started = Instant::now();
+    let mut last_revision = None;
+
+    while started.elapsed() < limit {
+        // A response or a timeout shows that the port is open. Only a refused connection shows that it is closed.
+        match etcd.status(REQUEST_TIMEOUT).await {
+            Ok(status) => last_revision = Revision::new(status.revision),
+            Err(error) if matches!(error.kind, Kind::Unreachable(_)) => {
+                sleep(DRAIN_TIME).await;
+                return last_revision;
+            }
+            Err(_) => {}
         }
         sleep(POLL_INTERVAL).await;
     }
+
+    tracing::info!("etcd is still running; the next sidecar continues the backup");
+    last_revision
 }

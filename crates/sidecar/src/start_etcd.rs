@@ -144,7 +144,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
     let files = Files::new(args)?;
     // A broken disk must not prevent the initialization, which reports it to a recovery.
     let mode = marker::mode(files.marker().unwrap_or_default().as_deref());
-    let sidecar = Sidecar::new(args)?;
+    let sidecar = Arc::new(Sidecar::new(args)?);
     // The start of etcd reports a binary that cannot run.
     let version = binary_version(&args.etcd_binary).ok().flatten();
     let prepared = tokio::select! {
@@ -177,7 +177,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
         .map_err(|source| StartError::Spawn { binary, source })?;
     tracing::info!(pid = child.pid, "etcd was started");
     let probe = Probe::start(args, &settings);
-    watch_service_gate(sidecar, Arc::clone(&probe));
+    watch_service_gate(Arc::clone(&sidecar), Arc::clone(&probe));
     watch_volume(&settings.data_dir, Arc::clone(&probe), stop_sender.clone());
     let serving = Serving {
         listener,
@@ -187,6 +187,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
     let etcd = Etcd {
         child: &child,
         probe: &probe,
+        sidecar: &sidecar,
         settings: &settings,
         client_port: args.etcd_client_port,
     };
@@ -282,7 +283,7 @@ fn finish(
     Ok(exit_record.code)
 }
 
-fn watch_service_gate(sidecar: Sidecar, probe: Arc<Probe>) {
+fn watch_service_gate(sidecar: Arc<Sidecar>, probe: Arc<Probe>) {
     tokio::spawn(async move {
         // The sidecar can judge the links of a member only once it has a quorum.
         probe.first_readiness().await;

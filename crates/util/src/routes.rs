@@ -105,6 +105,7 @@ pub const ROUTES: &[Route] = {
         route(Sidecar, "/initialization/start", AuthenticatedOrPod, "Prepares the data directory of a stopped etcd"),
         route(Sidecar, "/initialization/status", AuthenticatedOrPod, "Returns the result of that preparation"),
         route(Sidecar, "/initialization/authentication", AuthenticatedOrPod, "Reports whether the member waits for `spec.auth` to take effect, or for the links to its peers"),
+        route(Sidecar, "/member/hibernating", AuthenticatedOrPod, "Reports whether the StatefulSet is scaled to zero"),
         route(StartEtcd, "/readyz", Anyone, "Reports whether the member serves clients"),
         route(StartEtcd, "/stop", CertificateOrPod, "Stops etcd"),
         route(Operator, "/healthz", Anyone, "Reports that the operator runs"),
@@ -179,10 +180,11 @@ mod tests {
         "/backup/restorable/point",
     ];
     const PLAN: [&str; 1] = ["/backup/restorable"];
-    const LIFECYCLE: [&str; 4] = [
+    const LIFECYCLE: [&str; 5] = [
         "/initialization/start",
         "/initialization/status",
         "/initialization/authentication",
+        "/member/hibernating",
         "/stop",
     ];
 

@@ -9,14 +9,19 @@
 //! Gardener's health check fails unless the condition is `True`, so a failure counts only once it has lasted, or once a
 //! snapshot is missing.
 
+use std::ops::RangeInclusive;
+
+use druid_api::MAX_MEMBERS;
 use druid_api::conditions::{Finding, Kind, Truth};
 use druid_backup_core::snapshotter::Schedule;
+use druid_etcd_format::Revision;
+use druid_sidecar_core::hibernation;
 use druid_util::duration::{GoDuration, later};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 
 use super::{Evidence, Member, Service, Timing};
-use crate::leases::{LeaseClocks, find_lease, renew_time};
+use crate::leases::{LeaseClocks, find_lease, holder_identity, renew_time};
 use crate::render::Spec;
 
 /// The default of the sidecar's `--delta-snapshot-period`.
@@ -25,6 +30,9 @@ const DEFAULT_DELTA_PERIOD: SignedDuration = SignedDuration::from_secs(20);
 const DEFAULT_SNAPSHOT_TIMEOUT: SignedDuration = SignedDuration::from_mins(15);
 /// How long a cluster without delta snapshots may serve before it has caught up with its schedule.
 const FIRST_SNAPSHOT_GRACE: SignedDuration = SignedDuration::from_mins(1);
+
+/// The reason of the condition `BackupReady` while it is false.
+pub const BACKUP_FAILED: &str = "BackupFailed";
 
 const PERIODS_UNTIL_DOUBT: i32 = 2;
 const PERIODS_UNTIL_LATE: i32 = 3;
@@ -75,7 +83,7 @@ impl BackupHealth {
         let reason = match self.truth() {
             Truth::True => "BackupSucceeded",
             Truth::Unknown => "Unknown",
-            Truth::False => "BackupFailed",
+            Truth::False => BACKUP_FAILED,
         };
         Finding::new(Kind::BackupReady, self.truth(), reason, message)
     }
@@ -109,6 +117,8 @@ pub struct Backup {
     delta_period: Option<SignedDuration>,
     /// The deadline of the next full snapshot.
     due: Timestamp,
+    /// The revisions that the members had when they stopped for a hibernation, and that no snapshot Lease records.
+    unstored: Option<RangeInclusive<Revision>>,
 }
 
 impl Backup {
@@ -131,6 +141,7 @@ impl Backup {
             delta,
             delta_period: (period >= SignedDuration::from_secs(1)).then_some(period),
             due: later(slot.unwrap_or(Timestamp::MAX), plan.timeout),
+            unstored: None,
         }
     }
 
@@ -164,10 +175,32 @@ impl Backup {
                 renewed,
             })
         };
-        Some(Self::new(
+        let backup = Self::new(
             &plan,
             read(spec.identity.full_snapshot_lease()),
             read(spec.identity.delta_snapshot_lease()),
+        );
+        Some(Self {
+            unstored: unstored_revisions(spec, leases),
+            ..backup
+        })
+    }
+
+    /// Returns the condition `BackupReady` of a hibernated Etcd whose final delta snapshot is missing or incomplete.
+    /// Without delta snapshots, the writes since the last full snapshot are never expected in the store.
+    pub(crate) fn incomplete_hibernation(&self) -> Option<Finding> {
+        self.delta_period?;
+        let (first, last) = self.unstored.clone()?.into_inner();
+
+        let message = format!(
+            "Revisions {first} to {last} may be missing from the backup, because the final delta snapshot of the \
+             hibernation failed; keep the PVCs, and resume the Etcd to back them up"
+        );
+        Some(Finding::new(
+            Kind::BackupReady,
+            Truth::False,
+            BACKUP_FAILED,
+            message,
         ))
     }
 
@@ -175,6 +208,29 @@ impl Backup {
         let leases = self.full.iter().chain(&self.delta);
         leases.filter_map(|lease| lease.renewed).max()
     }
+}
+
+fn unstored_revisions(spec: &Spec, leases: &[Lease]) -> Option<RangeInclusive<Revision>> {
+    let member_leases =
+        (0..MAX_MEMBERS).filter_map(|ordinal| find_lease(leases, &spec.member(ordinal)));
+    let last = member_leases
+        .filter_map(|lease| hibernation::last_revision(lease.metadata.annotations.as_ref()?))
+        .max()?;
+
+    let stored_by = |name: String| {
+        let holder = holder_identity(find_lease(leases, &name)?)?;
+        Revision::new(holder.parse().ok()?)
+    };
+    let identity = &spec.identity;
+    let stored =
+        stored_by(identity.full_snapshot_lease()).max(stored_by(identity.delta_snapshot_lease()));
+
+    // The first revision is that of an empty cluster.
+    let first = stored
+        .unwrap_or(Revision::FIRST)
+        .max(Revision::FIRST)
+        .next();
+    (first <= last).then_some(first..=last)
 }
 
 fn signed(duration: GoDuration) -> SignedDuration {

@@ -4,23 +4,26 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use druid_etcd::Member;
 use druid_etcd::shutdown::IdleConnection;
+use druid_etcd::{Member, MemberStatus};
+use druid_sidecar_core::hibernation::LEADER_WAIT;
 use druid_sidecar_core::shutdown::{Candidate, SERVICE_REMOVAL_TIME, TRANSFER_TIMEOUT, successor};
 use druid_upgrade::etcd::links::LinkProbes;
 use futures_util::future::join_all;
 use nix::sys::signal::Signal;
 use thiserror::Error;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::child::Child;
 use super::ready::Probe;
 use super::settings::Settings;
+use super::sidecar::Sidecar;
 use crate::api_server::{ApiServer, runs_in_pod};
 use crate::clients::{Clients, ClientsError};
 use crate::links::{link_end, read_probes};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Error)]
 enum TransferError {
@@ -38,6 +41,7 @@ enum TransferError {
 pub(super) struct Etcd<'a> {
     pub(super) child: &'a Child,
     pub(super) probe: &'a Probe,
+    pub(super) sidecar: &'a Sidecar,
     pub(super) settings: &'a Settings,
     pub(super) client_port: u16,
 }
@@ -52,26 +56,55 @@ impl Etcd<'_> {
     /// Moves the clients to the other members, and sends SIGTERM.
     pub(super) async fn stop_gracefully(&self) {
         self.probe.set_stopping();
+        let out_of_service_at = Instant::now() + SERVICE_REMOVAL_TIME;
 
         // A member that is not ready serves no clients, and the clients of a single member have nowhere to go.
         if !self.probe.is_ready() || !self.has_other_voters().await {
             return self.stop_now();
         }
 
-        if runs_in_pod() {
-            tracing::info!(wait = ?SERVICE_REMOVAL_TIME, "leaving the client Service");
-            sleep(SERVICE_REMOVAL_TIME).await;
-        }
-
-        let transfer = timeout(TRANSFER_TIMEOUT, self.transfer_leadership()).await;
-        if let Err(error) = transfer.unwrap_or(Err(TransferError::Timeout)) {
-            tracing::info!(%error, "leaving any leadership transfer to etcd");
+        if self.sidecar.is_hibernating().await {
+            self.outlast_followers().await;
+        } else {
+            self.hand_over(out_of_service_at).await;
         }
 
         let idle_connection = self.open_idle_connection().await;
         self.stop_now();
         if let Some(connection) = idle_connection {
             connection.release_when_drained().await;
+        }
+    }
+
+    /// Lets the other members take over the clients and the leadership.
+    async fn hand_over(&self, out_of_service_at: Instant) {
+        if runs_in_pod() {
+            tracing::info!(wait = ?SERVICE_REMOVAL_TIME, "leaving the client Service");
+            sleep_until(out_of_service_at).await;
+        }
+
+        let transfer = timeout(TRANSFER_TIMEOUT, self.transfer_leadership()).await;
+        if let Err(error) = transfer.unwrap_or(Err(TransferError::Timeout)) {
+            tracing::info!(%error, "leaving any leadership transfer to etcd");
+        }
+    }
+
+    /// Keeps a leader running until it has lost its quorum, as [`druid_sidecar_core::hibernation`] describes.
+    async fn outlast_followers(&self) {
+        tracing::info!("the Etcd is hibernating; the leader stops last");
+        let Ok(etcd) = self.probe.clients().map(|clients| clients.local()) else {
+            return;
+        };
+
+        let lose_leadership = async {
+            // A member that does not respond in time may still lead.
+            let has_other_role = |status: MemberStatus| status.leader != status.id;
+            while !etcd.status(REQUEST_TIMEOUT).await.is_ok_and(has_other_role) {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        if timeout(LEADER_WAIT, lose_leadership).await.is_err() {
+            tracing::warn!(wait = ?LEADER_WAIT, "the other members are still running; stopping anyway");
         }
     }
 

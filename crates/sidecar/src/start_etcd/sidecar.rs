@@ -7,6 +7,7 @@ use bytes::Bytes;
 use druid_common::web::{HttpClient, HttpError, HttpResponse, Trust};
 use druid_sidecar_core::auth::service_gate;
 use druid_sidecar_core::handshake::{self, Handshake, Next, Status};
+use druid_sidecar_core::hibernation;
 use druid_sidecar_core::initialize::ValidationMode;
 use druid_sidecar_core::marker;
 use druid_upgrade::etcd::version::Minor;
@@ -20,6 +21,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const CONFIG_TIMEOUT: Duration = Duration::from_secs(90);
 /// Each check of a closed gate reads all member Leases.
 const GATE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The sidecar queries the API server first.
+const HIBERNATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The minimum interval between identical log messages.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -101,6 +104,14 @@ impl Sidecar {
             problems.record("the member stays out of the client Service", why);
             tokio::time::sleep(GATE_POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns whether all members are stopping. An earlier sidecar lacks the route, and any sidecar stops its server
+    /// early unless it has a final delta snapshot to wait for.
+    pub(crate) async fn is_hibernating(&self) -> bool {
+        let url = format!("{}{}", self.url, hibernation::ROUTE);
+        let answer = self.http_client.get(&url, HIBERNATION_TIMEOUT).await;
+        answer.is_ok_and(|answer| answer.text().trim() == "true")
     }
 
     async fn initialize(&self, mode: ValidationMode, version: Option<Minor>) {

@@ -747,6 +747,9 @@ pub enum BackupFault {
     /// The message of the condition `BackupReady`.
     #[error("{0}")]
     Reported(String),
+    /// The message of that condition after a hibernation.
+    #[error("{0}")]
+    Hibernated(String),
 }
 
 /// How a cluster with a corrupt member gets intact data.

@@ -6,7 +6,7 @@ use druid_api::conditions::{self, Kind, Truth};
 use druid_api::{Etcd, EtcdSpec, EtcdStatus, Time, names};
 use druid_common::schedule::CronSchedule;
 use druid_operator_core::assessed::{Assessed, Objects};
-use druid_operator_core::assessment::BackupHealth;
+use druid_operator_core::assessment::{BACKUP_FAILED, BackupHealth};
 use druid_operator_core::etcds::risks::{Risk, RiskInputs, SeenNodes};
 use druid_operator_core::maintenance::{NO_SPACE_ALARM, Reports, diverged_pods};
 use druid_operator_core::ops_task::Task;
@@ -528,7 +528,7 @@ impl Judge {
             return;
         };
         let Some(assessed) = subject.assessed else {
-            return;
+            return self.check_hibernated_backup(status);
         };
 
         self.check_catalog(observed);
@@ -565,6 +565,21 @@ impl Judge {
                 self.skipped.push(Gap::new(WHAT, why.to_string()));
             }
             Ok(_) | Err(NoCatalog::Spec(_) | NoCatalog::NoStore | NoCatalog::Hibernated) => {}
+        }
+    }
+
+    fn check_hibernated_backup(&mut self, status: &EtcdStatus) {
+        let condition = conditions::find(status, Kind::BackupReady);
+        if let Some(condition) = condition.filter(|it| it.reason == BACKUP_FAILED) {
+            let cause = BackupFault::Hibernated(condition.message.clone());
+            let evidence = EvidenceSource::condition(Kind::BackupReady, condition);
+            self.add(
+                Finding::BackupOld {
+                    cause,
+                    quorate: false,
+                },
+                evidence,
+            );
         }
     }
 

@@ -603,6 +603,7 @@ impl Finding {
             Self::BackupNotRestorable(_) => of.snapshot("take a full snapshot now, which starts a new chain"),
             Self::BackupKeyMissing { .. } => of.missing_key(),
             Self::BackupOld { cause: BackupFault::Failing(_), quorate: true } => of.failing_backups(),
+            Self::BackupOld { cause: BackupFault::Hibernated(_), .. } => vec![run("resume the Etcd until its backups are current", of.edit("spec.replicas", "edit"))],
             Self::BackupOld { quorate: true, .. } => of.snapshot("take a full snapshot now"),
             Self::BackupOld { quorate: false, .. } => of.snapshot("take a full snapshot as soon as quorum is restored"),
             Self::RestoreTestFailed(_) => vec![run("take a full snapshot and test it", of.druid("verify", "--full --wait"))],

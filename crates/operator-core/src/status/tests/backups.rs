@@ -1,8 +1,12 @@
 //! Tests the condition `BackupReady`.
 
 use druid_backup_core::snapshotter::Schedule;
+use druid_sidecar_core::hibernation::LAST_REVISION;
+use serde_json::json;
 
 use super::*;
+use crate::leases::LeaseClocks;
+use crate::render::Spec;
 
 /// Every hour, at 800 seconds past.
 struct Hourly;
@@ -129,4 +133,52 @@ fn removing_the_store_removes_its_condition() {
         find(&status(&inputs, at(0)).status, Kind::BackupReady),
         None
     );
+}
+
+/// Returns the backups of an Etcd whose Leases report these revisions.
+fn backup_after_hibernation(stored: i64, last_of_members: [i64; 2]) -> Backup {
+    let etcd = json!({
+        "metadata": { "name": "a", "namespace": "n", "uid": "u" },
+        "spec": {
+            "replicas": 0, "labels": {}, "etcd": {},
+            "backup": { "store": { "provider": "Local", "container": "c", "prefix": "p" } },
+        },
+    });
+    let spec = Spec::parse(&serde_json::from_value(etcd).unwrap()).unwrap();
+
+    let member = |name: &str, revision: i64| {
+        let annotations = json!({ LAST_REVISION: revision.to_string() });
+        json!({ "metadata": { "name": name, "annotations": annotations } })
+    };
+    let leases = json!([
+        member("a-0", last_of_members[0]),
+        member("a-2", last_of_members[1]),
+        { "metadata": { "name": "a-full-snap" }, "spec": { "holderIdentity": "5" } },
+        { "metadata": { "name": "a-delta-snap" }, "spec": { "holderIdentity": stored.to_string() } },
+    ]);
+    let leases: Vec<_> = serde_json::from_value(leases).unwrap();
+    Backup::from_leases(&spec, &leases, &LeaseClocks::default(), |_| Some(Hourly)).unwrap()
+}
+
+#[test]
+fn hibernation_reports_the_revisions_that_the_backup_lacks() {
+    let reported = |backup, has_pods: bool| {
+        let mut inputs = inputs();
+        inputs.replicas = 0;
+        inputs.backup = Some(backup);
+        inputs.pods.retain(|_, _| has_pods);
+        let reported = status(&inputs, at(0)).status;
+        find(&reported, Kind::BackupReady).unwrap().clone()
+    };
+
+    let incomplete = reported(backup_after_hibernation(40, [40, 43]), false);
+    assert_eq!(incomplete.status, "False");
+    assert!(incomplete.message.starts_with("Revisions 41 to 43 "));
+
+    let uploading = reported(backup_after_hibernation(40, [40, 43]), true);
+    let complete = reported(backup_after_hibernation(43, [40, 43]), false);
+    let without_deltas = reported(backup_after_hibernation(0, [5, 5]), false);
+    for condition in [uploading, complete, without_deltas] {
+        assert_eq!(condition.reason, "NotChecked");
+    }
 }
