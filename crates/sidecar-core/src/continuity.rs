@@ -31,7 +31,7 @@ pub struct LocalHistory {
     pub database: Revision,
     /// The events of that revision, unless it has none or was compacted.
     pub fingerprint: Option<Fingerprint>,
-    /// An upper bound on the revision after etcd has applied the WAL. `pending` has the predicted revision.
+    /// The revision after etcd has applied the WAL, or an upper bound. `pending` has the predicted revision.
     pub reached: Revision,
     /// The events of the last revision that is only in the WAL.
     pub pending: Option<Fingerprint>,

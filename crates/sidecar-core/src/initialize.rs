@@ -27,8 +27,8 @@
 //! - The Lease is unreadable: see [`orders::follow_recovery_order`].
 //! - The store is unreadable, and the member has peers: see [`volume::wait_if_behind_store`].
 //! - The store is [contested](StoreState::Contested) or has several writers, so its backups may be another cluster's.
-//! - The revision that is estimated from the WAL reaches the store's. The estimate is an upper bound: from the first
-//!   unapplied write on, every request counts as a revision, because the WAL does not show which requests etcd has rejected.
+//! - The revision that is predicted from the WAL reaches the store's. The prediction is too high if etcd has rejected a
+//!   write, which the WAL does not show.
 //!
 //! # When existing data is replaced
 //!

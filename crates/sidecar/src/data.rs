@@ -131,6 +131,16 @@ impl DataVolume {
         .await
     }
 
+    /// Like [`Self::inspect`], with the expected revision instead of its upper bound.
+    pub(crate) async fn inspect_for_start(&self, probes: &[Probe]) -> Result<LocalData, DataError> {
+        let probes = probes.to_vec();
+        self.run(move |dir| {
+            dir.inspect_for_start(&probes)
+                .map(|inspection| inspection.data)
+        })
+        .await
+    }
+
     /// Returns the revision that a rebuild would reach.
     pub(crate) async fn revision_after_rebuild(&self) -> Result<OnDemand<Revision>, DataError> {
         self.run(DataDir::rebuilt).await

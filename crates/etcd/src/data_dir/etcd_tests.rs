@@ -275,6 +275,33 @@ async fn requests_that_change_no_key_do_not_raise_the_revision() {
     assert_eq!(dir.reaches(last.next()).unwrap(), Some(false));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn start_counts_only_the_unapplied_requests_that_change_a_key() {
+    let mut cluster = Cluster::start(&[Release::V3_5_27]);
+    let dir = DataDir::new(&cluster.nodes[0].data).unwrap();
+    let etcd = client(&cluster.nodes[0]);
+    etcd.put(b"key", b"applied", None, D).await.unwrap();
+    // A defragmentation commits the database, and nothing writes to it afterwards.
+    etcd.defragment(D).await.unwrap();
+    let earlier_database = fs::read(dir.database()).unwrap();
+
+    let last = etcd.put(b"key", b"pending", None, D).await.unwrap();
+    for _ in 0..20 {
+        etcd.delete(Keys::One(b"missing"), D).await.unwrap();
+    }
+    drop(etcd);
+    cluster.nodes[0].signal(Signal::SIGTERM);
+    cluster.nodes[0].await_end();
+    fs::write(dir.database(), earlier_database).unwrap();
+
+    assert_eq!(newest(&dir), OnDemand::Found(last + 20));
+    let data = dir.inspect_for_start(&[Probe::Log]).unwrap().data;
+    let LocalData::Readable { log, .. } = data else {
+        panic!("{data:?}");
+    };
+    assert_eq!(log, OnDemand::Found(Revision::new(last).unwrap()));
+}
+
 #[tokio::test]
 async fn torn_and_corrupt_wals_are_classified_as_by_etcd() {
     let mut cluster = Cluster::start(&[Release::V3_5_27]);

@@ -67,10 +67,25 @@ const WAL_HEAD_BYTES: u64 = 64 << 10;
 /// The file names in a directory, or `None` if it does not exist.
 pub(super) type Names = Option<Vec<String>>;
 
+/// Derives a revision from the prediction of the WAL, and from the bound that counts each request as a revision.
+type Lowering = fn(Prediction, Revision) -> Revision;
+
 impl DataDir {
     /// Inspects the directory as deeply as `probes` requests. Corruption is part of the result. An error means that
     /// reading failed, which implies nothing about the data.
+    ///
+    /// The revision with the WAL is an upper bound, so a backup that reaches it has every write.
     pub fn inspect(&self, probes: &[Probe]) -> Result<Inspection, DataDirError> {
+        self.inspect_with(probes, Prediction::tighten)
+    }
+
+    /// Like [`Self::inspect`], with the revision that etcd is expected to reach. The upper bound would hide that the data
+    /// is slightly behind its backup.
+    pub fn inspect_for_start(&self, probes: &[Probe]) -> Result<Inspection, DataDirError> {
+        self.inspect_with(probes, Prediction::expected_revision)
+    }
+
+    fn inspect_with(&self, probes: &[Probe], lower: Lowering) -> Result<Inspection, DataDirError> {
         let seen = |data| Ok(Inspection { data, log: None });
         match fs::metadata(&self.path) {
             Ok(found) if found.is_dir() => {}
@@ -99,7 +114,7 @@ impl DataDir {
                 ..
             } = &mut inspection.data
         {
-            *reached = self.tighten(*reached)?;
+            *reached = self.lower_by_prediction(*reached, lower)?;
         }
         Ok(inspection)
     }
@@ -248,15 +263,23 @@ impl DataDir {
     /// Lowers an upper bound on the revision by the requests in the WAL that certainly change no key. Without a
     /// prediction, the bound stands.
     pub(super) fn tighten(&self, upper_bound: Revision) -> Result<Revision, DataDirError> {
-        let tightened = unless_corrupt(|| {
+        self.lower_by_prediction(upper_bound, Prediction::tighten)
+    }
+
+    fn lower_by_prediction(
+        &self,
+        upper_bound: Revision,
+        lower: Lowering,
+    ) -> Result<Revision, DataDirError> {
+        let lowered = unless_corrupt(|| {
             // The prediction reads the entire database, so it is skipped if no request is pending.
             let database = self.database_revision()?;
             if database >= upper_bound {
                 return Ok(database);
             }
-            Ok(self.predict_wal()?.tighten(upper_bound).max(database))
+            Ok(lower(self.predict_wal()?, upper_bound).max(database))
         })?;
-        Ok(tightened.unwrap_or(upper_bound))
+        Ok(lowered.unwrap_or(upper_bound))
     }
 
     /// Predicts the effect of the requests that are only in the WAL.

@@ -41,6 +41,14 @@ impl Prediction {
     pub fn tighten(self, upper_bound: Revision) -> Revision {
         Revision::new(upper_bound.get() - i64::from(self.leading_no_ops)).unwrap_or(upper_bound)
     }
+
+    /// Returns the revision after the requests, which is exact unless etcd has rejected one of the writes.
+    pub fn expected_revision(self, upper_bound: Revision) -> Revision {
+        match self.last_revision {
+            Some(last) => last.revision.min(upper_bound),
+            None => self.tighten(upper_bound),
+        }
+    }
 }
 
 /// Applies `requests` to a database at `revision`.

@@ -76,8 +76,8 @@ pub(super) fn assess_data(inputs: &StartInputs) -> Result<DataCondition, Probe> 
 
 /// Checks that a single member reaches the last backed-up revision, because no peer can supply a missing write.
 ///
-/// `revision_with_wal` is an upper bound, so data that is slightly behind can pass. An estimate that is too low would be
-/// worse, because an older backup could then replace acknowledged writes.
+/// `revision_with_wal` is a prediction. It is too low only if a write that etcd has rejected changes the outcome of later
+/// transactions. The backups then lack the predicted events, so they do not replace the data.
 fn check_for_later_backups(
     inputs: &StartInputs,
     database: Revision,

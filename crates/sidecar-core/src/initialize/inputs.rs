@@ -110,8 +110,8 @@ pub enum LocalData {
     Readable {
         /// The latest revision in the database.
         database: Revision,
-        /// An upper bound on the revision after etcd has applied the WAL. From the first unapplied write on, every request
-        /// counts as one revision, even a transaction that will fail.
+        /// The revision after etcd has applied the WAL. A start gets the prediction of [`crate::continuity::pending`], and
+        /// all other decisions get an upper bound.
         log: OnDemand<Revision>,
         /// The result of validating every database page and the entire WAL.
         deep: OnDemand<()>,

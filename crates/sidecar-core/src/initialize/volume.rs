@@ -74,7 +74,7 @@ pub(super) fn wait_if_behind_store(inputs: &StartInputs) -> RuleResult {
 
 /// The revisions that the backup store has and the volume lacks.
 struct MissingWrites {
-    /// An upper bound on the last revision on the volume, including the WAL.
+    /// The predicted last revision on the volume, including the WAL.
     reached: Revision,
     /// The last revision in the store.
     newest: Revision,
