@@ -20,6 +20,8 @@ pub(super) struct Survivor<'a> {
     pub(super) lineage: Option<&'a Lineage>,
     has_working_disk: bool,
     earlier_restore: EarlierRestore,
+    /// Whether an earlier recovery has continued the cluster from this volume, with the same cluster ID and raft index.
+    has_continued_alone: bool,
 }
 
 /// The last entry of a raft log. Raft compares logs by term, and then by index. Within one cluster, the survivor with the
@@ -64,6 +66,9 @@ impl<'a> Survivor<'a> {
                 earlier_restore: recovered_by
                     .as_ref()
                     .map_or(EarlierRestore::None, EarlierRestore::from_record),
+                has_continued_alone: recovered_by
+                    .as_ref()
+                    .is_some_and(|record| record.order == Order::Alone),
             }),
             MemberData::Nothing | MemberData::Broken { .. } => None,
         }
@@ -134,14 +139,21 @@ fn without_outdated_clusters(mut survivors: Vec<Survivor<'_>>) -> Vec<Survivor<'
 /// A completed restore supersedes older data, because its cluster may have accepted writes since. The members that have
 /// joined that cluster have its ID, and remain candidates.
 ///
-/// The record of a restore does not expire, so `seed` may itself have been skipped by a later recovery, whose seed has since
-/// lost its volume. The raft index reveals that, because a restored cluster starts above all earlier ones. An index that was
-/// never raised shows nothing: see [`raft_index`].
+/// The record of a restore does not expire, so `seed` may itself have been skipped by a later recovery.
 fn supersedes(seed: &Survivor<'_>, other: &Survivor<'_>) -> bool {
-    let index = other.log_position.index;
-    let is_restored_later = raft_index::is_raised(index) && index > seed.log_position.index;
+    other.cluster_id != seed.cluster_id && !may_be_recovered_later(other, seed)
+}
 
-    other.cluster_id != seed.cluster_id && !is_restored_later
+/// A restored cluster starts above the raft index of all earlier ones; see [`raft_index`]. An index that was never raised
+/// shows no order. That data can then be later if an older sidecar has restored it, which bumps only the revision, or if a
+/// recovery has continued it unchanged.
+fn may_be_recovered_later(other: &Survivor<'_>, seed: &Survivor<'_>) -> bool {
+    let index = other.log_position.index;
+    if raft_index::is_raised(index) {
+        return index > seed.log_position.index;
+    }
+
+    other.revision > seed.revision || other.has_continued_alone
 }
 
 /// The logs of different clusters cannot be compared, so the user must choose. `allowDataLoss` does not override this.
