@@ -11,7 +11,7 @@ use druid_operator_core::status::Lookup;
 use druid_upgrade::etcd::version::Minor;
 use druid_util::lines::{Line, Lines};
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::Api;
 use kube::api::ListParams;
@@ -22,8 +22,8 @@ use super::error::KubectlError;
 use super::output::{INTERRUPTED, eprint_line, say, show};
 use super::reconciliation::follow;
 use crate::logic::create::{
-    CreateOptions, ImageSource, ImagesUnknown, Refusal, image_source, manifest, read_releases,
-    require_same, require_unused_store, select_version, specified_version,
+    CreateOptions, ImageSource, ImagesUnknown, Refusal, Topology, image_source, keep_min_domains,
+    manifest, read_releases, require_same, require_unused_store, select_version, specified_version,
 };
 use crate::logic::{Reconciliation, ReconciliationState};
 
@@ -35,7 +35,8 @@ pub(super) async fn run(cluster: &Cluster, args: &CreateArgs) -> Result<ExitCode
     let options = args.options(&cluster.namespace);
 
     if args.dry_run {
-        let etcd = build(&options, version(&cluster, args).await?)?;
+        let version = version(&cluster, args).await?;
+        let etcd = build(&options, version, topology(&cluster).await)?;
         let format = match args.output {
             Format::Json => Format::Json,
             Format::Text | Format::Yaml => Format::Yaml,
@@ -73,7 +74,7 @@ async fn create(
     options: &CreateOptions,
 ) -> Result<(Etcd, Lines), KubectlError> {
     let version = version(cluster, args).await?;
-    let etcd = build(options, version)?;
+    let etcd = build(options, version, topology(cluster).await)?;
 
     // This check comes first, because it names a missing namespace, in which every Secret would be missing too.
     cluster.require_storable(&etcd).await?;
@@ -97,7 +98,8 @@ async fn confirm_existing(
         Some(version) => version,
         None => version(cluster, args).await?,
     };
-    let etcd = manifest(options, version)?.etcd;
+    let mut etcd = manifest(options, version, None)?.etcd;
+    keep_min_domains(&mut etcd, existing);
     require_same(existing, &etcd)?;
 
     let message = Line::new(format_args!(
@@ -108,12 +110,23 @@ async fn confirm_existing(
 }
 
 /// Builds the manifest, and prints its warnings.
-fn build(options: &CreateOptions, version: Minor) -> Result<Etcd, Refusal> {
-    let manifest = manifest(options, version)?;
+fn build(
+    options: &CreateOptions,
+    version: Minor,
+    topology: Option<Topology>,
+) -> Result<Etcd, Refusal> {
+    let manifest = manifest(options, version, topology)?;
     for warning in &manifest.warnings {
         eprint_line(format_args!("warning: {warning}"));
     }
     Ok(manifest.etcd)
+}
+
+/// Returns `None` if the Nodes cannot be listed, which the role `edit` does not allow.
+async fn topology(cluster: &Cluster) -> Option<Topology> {
+    let api = Api::<Node>::all(cluster.client.clone());
+    let nodes = Box::pin(cluster.listed("list the Nodes", &api, ListParams::default())).await;
+    Some(Topology::from_nodes(&nodes.ok()?))
 }
 
 async fn version(cluster: &Cluster, args: &CreateArgs) -> Result<Minor, Refusal> {

@@ -112,6 +112,27 @@ async fn etcd_is_created_once_and_equals_the_printed_manifest() {
 }
 
 #[test]
+fn spread_over_nodes_has_min_domains_once_three_nodes_are_schedulable() {
+    // Nodes would change the results of other tests on a shared API server.
+    let cluster = Cluster::start();
+    let min_domains = || {
+        let manifest = succeeds(create(&cluster, "--dry-run -o json --etcd-version 3.7"));
+        let etcd: Value = serde_json::from_str(&manifest).unwrap();
+        etcd["spec"]["schedulingConstraints"]["topologySpreadConstraints"][0]["minDomains"].as_u64()
+    };
+
+    for name in ["a", "b", "c"] {
+        cluster
+            .apply(&[json!({ "apiVersion": "v1", "kind": "Node", "metadata": { "name": name } })]);
+    }
+    // The API server taints a new node as not ready.
+    assert_eq!(min_domains(), None);
+
+    cluster.kubectl(&["taint", "nodes", "--all", "node.kubernetes.io/not-ready-"]);
+    assert_eq!(min_domains(), Some(3));
+}
+
+#[test]
 fn flags_change_each_choice() {
     let cluster = Cluster::shared();
     let flags = "--dry-run -o json --etcd-version 3.5 --replicas 5 --no-tls --quota 2GiB --storage-capacity 10Gi \

@@ -5,13 +5,14 @@
 
 mod images;
 mod refusal;
+mod spread;
 mod store_url;
 
 use std::collections::BTreeMap;
 
 use druid_api::{
     Backup, Encryption, Etcd, EtcdConfig, EtcdSpec, Int32, ManagedSecret, ManagedTls,
-    SchedulingConstraints, SecretReference, Store, Upgrade,
+    SecretReference, Store, Upgrade,
 };
 use druid_backup_core::encryption::KEY_FILE;
 use druid_operator_core::render::{Notice, Spec, SpecErrors};
@@ -20,19 +21,17 @@ use druid_sidecar_core::recovery::test_restore::Capacity;
 use druid_upgrade::etcd::version::Minor;
 use druid_util::lines::Lines;
 use druid_util::quantity::Quantity;
-use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements, Secret, TopologySpreadConstraint};
+use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements, Secret};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::json;
 use thiserror::Error;
 
 pub use images::{ImageSource, image_source, read_releases, select_version};
 pub(crate) use refusal::version_list;
 pub use refusal::{ImagesUnknown, Refusal};
+pub use spread::{Spread, Topology, keep_min_domains};
 pub use store_url::{StoreUrl, StoreUrlError};
 
-const NODE_LABEL: &str = "kubernetes.io/hostname";
-const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The usual size of a member's WAL.
 const WAL_BYTES: u64 = 400_000_000;
 
@@ -58,17 +57,6 @@ pub struct CreateOptions {
     /// The Secret with the age identity. `None` disables encryption.
     pub encryption_secret: Option<String>,
     pub encryption_recipients: Vec<String>,
-}
-
-/// How the members are distributed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Spread {
-    /// Require an even spread over nodes, and prefer one over zones.
-    Nodes,
-    /// Require an even spread over nodes and zones. Nodes without a zone label get no member.
-    Zones,
-    /// Prefer an even spread over nodes and zones, but never keep a member pending.
-    BestEffort,
 }
 
 /// The resource requests of a container.
@@ -102,6 +90,16 @@ pub enum CreateWarning {
         capacity: Quantity,
         needed: Quantity,
     },
+    #[error(
+        "cannot list the Nodes, so the spread constraint has no minDomains, and a drain can leave two members on one \
+         node; if you have at least three nodes, add that field (see docs/reference/scheduling.md#placement)"
+    )]
+    NodesUnknown,
+    #[error(
+        "--spread zones requires nodes in {needed} zones, but the schedulable nodes are in {zones}, so members stay \
+         Pending; add nodes in other zones, or use --spread nodes"
+    )]
+    TooFewZones { zones: usize, needed: u16 },
     #[error("{0}")]
     Spec(Notice),
 }
@@ -113,15 +111,23 @@ pub struct Manifest {
     pub warnings: Vec<CreateWarning>,
 }
 
-/// Builds the Etcd, and validates it as the operator will.
-pub fn manifest(options: &CreateOptions, version: Minor) -> Result<Manifest, Refusal> {
+/// Builds the Etcd, and validates it as the operator will. `topology` is `None` if the nodes are unknown.
+pub fn manifest(
+    options: &CreateOptions,
+    version: Minor,
+    topology: Option<Topology>,
+) -> Result<Manifest, Refusal> {
     let needed = volume_size(options.quota, options.replicas);
     let capacity = options.storage_capacity.unwrap_or(needed);
     let labels = BTreeMap::from([("app".to_owned(), format!("etcd-{}", options.name))]);
 
     let spec = EtcdSpec {
         replicas: Int32(options.replicas.into()),
-        scheduling_constraints: Some(scheduling_constraints(options.spread, &labels)),
+        scheduling_constraints: Some(spread::scheduling_constraints(
+            options.spread,
+            topology,
+            &labels,
+        )),
         labels,
         upgrade: Some(Upgrade {
             version: Some(version.to_string()),
@@ -152,6 +158,7 @@ pub fn manifest(options: &CreateOptions, version: Minor) -> Result<Manifest, Ref
     if options.store.is_local() {
         warnings.push(CreateWarning::LocalStore);
     }
+    warnings.extend(spread::warning(options, topology));
     Ok(Manifest { etcd, warnings })
 }
 
@@ -177,43 +184,6 @@ fn volume_size(quota: Quantity, replicas: u16) -> Quantity {
     };
     let gib = VolumeReport::of(&without_volume).map_or(0, |report| report.needed_gib);
     Quantity::binary(i64::try_from(gib << 30).unwrap_or(i64::MAX))
-}
-
-/// Uses topology spread constraints, because a required anti-affinity would keep two of three members pending on a
-/// single node. The skew counts only the nodes that exist, so members share a node only if every node has one.
-fn scheduling_constraints(
-    spread: Spread,
-    labels: &BTreeMap<String, String>,
-) -> SchedulingConstraints {
-    const REQUIRED: &str = "DoNotSchedule";
-    const PREFERRED: &str = "ScheduleAnyway";
-
-    // A required constraint excludes all nodes that lack its label, so the default only prefers zones.
-    let (over_nodes, over_zones) = match spread {
-        Spread::Nodes => (REQUIRED, PREFERRED),
-        Spread::Zones => (REQUIRED, REQUIRED),
-        Spread::BestEffort => (PREFERRED, PREFERRED),
-    };
-    let constraint = |topology_key: &str, when_unsatisfiable: &str| TopologySpreadConstraint {
-        topology_key: topology_key.to_owned(),
-        max_skew: 1,
-        when_unsatisfiable: when_unsatisfiable.to_owned(),
-        // By default, a tainted control plane node counts as a free node, and a member would wait for it forever.
-        node_taints_policy: Some("Honor".to_owned()),
-        label_selector: Some(LabelSelector {
-            match_labels: Some(labels.clone()),
-            match_expressions: None,
-        }),
-        ..TopologySpreadConstraint::default()
-    };
-
-    SchedulingConstraints {
-        topology_spread_constraints: Some(vec![
-            constraint(NODE_LABEL, over_nodes),
-            constraint(ZONE_LABEL, over_zones),
-        ]),
-        ..SchedulingConstraints::default()
-    }
 }
 
 fn backup(options: &CreateOptions) -> Backup {

@@ -7,14 +7,16 @@ use druid_api::Etcd;
 use druid_kubectl::logic::ReconciliationState;
 use druid_kubectl::logic::create::{
     CreateOptions, CreateWarning, ImageSource, ImagesUnknown, Refusal, Requests, Spread,
-    StoreCredentials, StoreUrl, StoreUrlError, image_source, manifest, read_releases, require_same,
-    require_unused_store, select_version,
+    StoreCredentials, StoreUrl, StoreUrlError, Topology, image_source, keep_min_domains, manifest,
+    read_releases, require_same, require_unused_store, select_version,
 };
 use druid_upgrade::etcd::version::Minor;
 use druid_util::quantity::Quantity;
 use serde_json::{Value, json};
 
 const NEWEST: Minor = Minor::new(3, 7);
+const ONE_NODE: Option<Topology> = Some(Topology { nodes: 1, zones: 1 });
+const THREE_ZONES: Option<Topology> = Some(Topology { nodes: 3, zones: 3 });
 
 fn quantity(text: &str) -> Quantity {
     text.parse().unwrap()
@@ -52,7 +54,7 @@ fn on_s3() -> CreateOptions {
 }
 
 fn etcd(options: &CreateOptions) -> Etcd {
-    manifest(options, NEWEST).unwrap().etcd
+    manifest(options, NEWEST, ONE_NODE).unwrap().etcd
 }
 
 fn spec(options: &CreateOptions) -> Value {
@@ -61,7 +63,7 @@ fn spec(options: &CreateOptions) -> Value {
 
 #[test]
 fn default_manifest_states_every_choice() {
-    let manifest = manifest(&on_s3(), NEWEST).unwrap();
+    let manifest = manifest(&on_s3(), NEWEST, ONE_NODE).unwrap();
     assert_eq!(manifest.warnings, []);
 
     let yaml = druid_common::output::yaml(&manifest.etcd);
@@ -90,7 +92,7 @@ fn unsafe_choices_are_accepted_with_a_warning() {
         capacity: quantity("16Gi"),
         needed: quantity("28Gi"),
     };
-    let warnings = manifest(&options, NEWEST).unwrap().warnings;
+    let warnings = manifest(&options, NEWEST, ONE_NODE).unwrap().warnings;
     assert_eq!(warnings, [small_volume, CreateWarning::LocalStore]);
 }
 
@@ -108,6 +110,81 @@ fn spread_selects_the_required_constraints() {
             assert_eq!(constraint["whenUnsatisfiable"], expected, "{spread:?}");
             assert_eq!(constraint["labelSelector"]["matchLabels"], spec["labels"]);
         }
+    }
+}
+
+#[test]
+fn evicted_member_waits_for_a_free_node_or_zone_if_enough_exist() {
+    let two_nodes = Some(Topology { nodes: 2, zones: 2 });
+    let too_few_zones = CreateWarning::TooFewZones {
+        zones: 2,
+        needed: 3,
+    };
+
+    for (spread, topology, min_domains, warning) in [
+        (Spread::Nodes, THREE_ZONES, [Some(3), None], None),
+        (Spread::Nodes, two_nodes, [None, None], None),
+        (
+            Spread::Nodes,
+            None,
+            [None, None],
+            Some(CreateWarning::NodesUnknown),
+        ),
+        (Spread::Zones, THREE_ZONES, [None, Some(3)], None),
+        (
+            Spread::Zones,
+            two_nodes,
+            [None, Some(3)],
+            Some(too_few_zones),
+        ),
+        (Spread::Zones, None, [None, Some(3)], None),
+        // Kubernetes rejects the field in a constraint that is only preferred.
+        (Spread::BestEffort, THREE_ZONES, [None, None], None),
+    ] {
+        let options = CreateOptions { spread, ..on_s3() };
+        let manifest = manifest(&options, NEWEST, topology).unwrap();
+
+        let scheduling = manifest.etcd.spec.scheduling_constraints.unwrap();
+        let constraints = scheduling.topology_spread_constraints.unwrap();
+        let found: Vec<_> = constraints.iter().map(|it| it.min_domains).collect();
+        assert_eq!(found, min_domains, "{spread:?} {topology:?}");
+        assert_eq!(manifest.warnings, warning.as_slice());
+    }
+}
+
+#[test]
+fn tainted_nodes_and_their_zones_are_not_counted() {
+    let node = |zone: &str, effect: Option<&str>| {
+        let taints = effect.map(|effect| json!([{ "key": "k", "effect": effect }]));
+        serde_json::from_value(json!({
+            "metadata": { "labels": { "topology.kubernetes.io/zone": zone } },
+            "spec": { "taints": taints },
+        }))
+        .unwrap()
+    };
+    let nodes = [
+        node("a", None),
+        node("a", Some("PreferNoSchedule")),
+        node("b", Some("NoSchedule")),
+        node("c", Some("NoExecute")),
+    ];
+
+    assert_eq!(
+        Topology::from_nodes(&nodes),
+        Topology { nodes: 2, zones: 1 }
+    );
+}
+
+#[test]
+fn existing_etcd_matches_after_the_nodes_have_changed() {
+    let on = |topology| manifest(&on_s3(), NEWEST, topology).unwrap().etcd;
+
+    for (before, now) in [(ONE_NODE, THREE_ZONES), (THREE_ZONES, None)] {
+        let existing = on(before);
+        let mut wanted = on(now);
+
+        keep_min_domains(&mut wanted, &existing);
+        assert_eq!(require_same(&existing, &wanted), Ok(()));
     }
 }
 
@@ -178,7 +255,9 @@ fn spec_that_the_operator_would_reject_is_refused() {
         },
     ];
     for options in invalid {
-        let message = manifest(&options, NEWEST).unwrap_err().to_string();
+        let message = manifest(&options, NEWEST, ONE_NODE)
+            .unwrap_err()
+            .to_string();
         assert!(message.starts_with("InvalidSpec: "), "{message}");
         assert!(!message.contains("AGE-SECRET-KEY-1"), "{message}");
     }

@@ -50,8 +50,8 @@ impl Diagnostic for Risk {
                 "upgrade by setting spec.upgrade.version to a later minor version"
             }
             Self::QuorumOnOneNode { .. } => {
-                "spread the members with spec.schedulingConstraints, and replace each member whose volume is bound to \
-                 that node"
+                "spread the members with spec.schedulingConstraints, and delete one pod on that node at a time so that \
+                 it is scheduled again; replace the member instead if its volume is bound to that node"
             }
             Self::StoreWithoutProvider => {
                 "set the provider, such as S3, or remove spec.backup.store"
