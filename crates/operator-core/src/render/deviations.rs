@@ -106,12 +106,18 @@ const JOB: &str = "Job";
 const ROLE: &str = "Role";
 const SET: &str = "StatefulSet";
 
-pub const FIELDS: [Deviation; 54] = [
+pub const FIELDS: [Deviation; 55] = [
     // With etcd-druid, a Job's pod counts as a member, which allows one eviction too many.
     added(
         BUDGET,
         "/spec/selector/matchLabels/app.kubernetes.io~1component",
         r#""etcd-statefulset""#,
+    ),
+    // With etcd-druid, a single member that is not ready cannot be evicted.
+    added(
+        BUDGET,
+        "/spec/unhealthyPodEvictionPolicy",
+        r#""AlwaysAllow""#,
     ),
     // Prometheus's service discovery sees no other sign of TLS.
     added(

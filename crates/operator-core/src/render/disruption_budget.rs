@@ -15,8 +15,12 @@ pub fn required_pods(voters: u16) -> u16 {
 }
 
 /// Returns the budget's policy for unready pods, or `None` for Kubernetes' default.
+///
+/// The default exempts an unready pod only from a budget that requires a healthy pod. The budget of a single member
+/// requires none, so a member that crash-loops would block the drain of its node.
 pub fn unhealthy_pod_eviction_policy(spec: &Spec) -> Option<&'static str> {
-    spec.unhealthy_eviction.then_some("AlwaysAllow")
+    let is_always_allowed = spec.unhealthy_eviction || spec.replicas == 1;
+    is_always_allowed.then_some("AlwaysAllow")
 }
 
 pub fn disruption_budget(spec: &Spec) -> PodDisruptionBudget {

@@ -932,6 +932,19 @@ fn each_certificate_location_is_listed_once() {
 }
 
 #[test]
+fn only_a_single_member_may_be_evicted_while_it_is_not_ready() {
+    for (replicas, policy) in [(1, Some("AlwaysAllow")), (2, None), (3, None)] {
+        let spec = spec(&[("/spec/replicas", json!(replicas))]);
+        let budget = disruption_budget(&spec).spec.unwrap();
+        assert_eq!(
+            budget.unhealthy_pod_eviction_policy.as_deref(),
+            policy,
+            "{replicas}"
+        );
+    }
+}
+
+#[test]
 fn disruption_budget_excludes_job_pods() {
     let store = json!({ "prefix": "p", "provider": "Local", "container": "c" });
     let spec = spec(&[("/spec/backup/store", store)]);
