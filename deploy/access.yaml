@@ -156,6 +156,9 @@ rules:
 - apiGroups: [druid.gardener.cloud]
   resources: [etcdcopybackupstasks, etcdopstasks, etcds]
   verbs: [get, list, watch]
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcds/scale]
+  verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -171,6 +174,9 @@ rules:
 - apiGroups: [druid.gardener.cloud]
   resources: [etcdcopybackupstasks, etcdopstasks, etcds]
   verbs: [create, delete, deletecollection, patch, update]
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcds/scale]
+  verbs: [patch, update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

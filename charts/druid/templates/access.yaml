@@ -94,6 +94,9 @@ rules:
 - apiGroups: [druid.gardener.cloud]
   resources: [etcdcopybackupstasks, etcdopstasks, etcds]
   verbs: [get, list, watch]
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcds/scale]
+  verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -109,4 +112,7 @@ rules:
 - apiGroups: [druid.gardener.cloud]
   resources: [etcdcopybackupstasks, etcdopstasks, etcds]
   verbs: [create, delete, deletecollection, patch, update]
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcds/scale]
+  verbs: [patch, update]
 {{- end }}

@@ -350,12 +350,19 @@ fn built_in_roles_get_only_the_custom_resources_without_their_status() {
         let resources = ["etcdcopybackupstasks", "etcdopstasks", "etcds"];
         json!({ "apiGroups": ["druid.gardener.cloud"], "resources": resources, "verbs": verbs })
     };
-    let read = rule(&["get", "list", "watch"]);
-    let write = rule(&["create", "delete", "deletecollection", "patch", "update"]);
+    let scale_rule = |verbs: &[&str]| json!({ "apiGroups": ["druid.gardener.cloud"], "resources": ["etcds/scale"], "verbs": verbs });
+    let read = [rule(&["get", "list", "watch"]), scale_rule(&["get"])];
+    let write = [
+        rule(&["create", "delete", "deletecollection", "patch", "update"]),
+        scale_rule(&["patch", "update"]),
+    ];
     for role in ["edit", "admin"] {
-        assert_eq!(aggregated(&json!({}), role), [write.clone(), read.clone()]);
+        assert_eq!(
+            aggregated(&json!({}), role),
+            [write.clone(), read.clone()].concat()
+        );
     }
-    assert_eq!(aggregated(&json!({}), "view"), [read]);
+    assert_eq!(aggregated(&json!({}), "view"), read);
     let disabled = json!({ "aggregateRoles": false });
     assert_eq!(aggregated(&disabled, "admin"), Vec::<Value>::new());
 
