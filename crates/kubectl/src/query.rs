@@ -24,7 +24,7 @@ use self::stream::Printer;
 use crate::args::query::{NamespaceFlag, QueryArgs};
 use crate::connect::Cluster;
 use crate::error::KubectlError;
-use crate::logic::query::pod::{local_store_node, resources};
+use crate::logic::query::pod::{fallback_resources, local_store_node, resources};
 use crate::logic::query::problem::QueryProblem;
 use crate::logic::query::protocol::{PIPED_CONFIG, ProviderConfig, Request};
 use crate::output::{INTERRUPTED, eprint_line};
@@ -150,13 +150,12 @@ async fn create_pod<'a>(
         command: agent::wait_command(),
         image: args.pod.image.clone(),
         node,
-        resources: Some(resources(args.pod.memory)),
+        resources: resources(args.pod.memory),
         provider_secret: args.provider_secret.clone(),
     };
     match QueryPod::create(cluster, &access.query_pod(&options)).await {
-        // The sidecar's resources satisfy the namespace's LimitRange.
-        Err(KubectlError::Query(QueryProblem::PodRejected(_))) if args.pod.memory.is_none() => {
-            options.resources = None;
+        Err(KubectlError::Query(QueryProblem::PodRejected(_))) => {
+            options.resources = fallback_resources(access.sidecar_resources(), args.pod.memory);
             QueryPod::create(cluster, &access.query_pod(&options)).await
         }
         created => created,

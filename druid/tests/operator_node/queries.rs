@@ -184,8 +184,12 @@ fn assert_limit_range_is_respected(ns: &Namespace, shell: &Shell) {
     ns.operator.cluster.apply(&[json!({
         "apiVersion": "v1", "kind": "LimitRange",
         "metadata": { "name": "small", "namespace": ns.name },
-        "spec": { "limits": [{ "type": "Container", "max": { "memory": "256Mi" } }] },
+        "spec": { "limits": [{ "type": "Container", "min": { "memory": "32Mi" }, "max": { "memory": "256Mi" } }] },
     })]);
     assert_eq!(shell.output("kubectl druid get main small"), "value");
+    assert_eq!(
+        shell.output("kubectl druid get main small --memory 200Mi"),
+        "value"
+    );
     assert_fails(shell, "get main small --memory 1Gi", 1, "QueryPodRejected");
 }

@@ -46,8 +46,7 @@ pub struct QueryPodOptions {
     /// Default: the sidecar's image.
     pub image: Option<String>,
     pub node: Option<String>,
-    /// Default: the sidecar's resources.
-    pub resources: Option<ResourceRequirements>,
+    pub resources: ResourceRequirements,
     /// Holds the `EncryptionConfiguration` of the API server that uses the Etcd.
     pub provider_secret: Option<SecretKey>,
 }
@@ -81,6 +80,10 @@ impl<'a> BackupAccess<'a> {
             let name = argument.split('=').next().unwrap_or_default();
             STORE_FLAGS.contains(&name)
         })
+    }
+
+    pub fn sidecar_resources(&self) -> ResourceRequirements {
+        self.sidecar.resources.clone().unwrap_or_default()
     }
 
     pub fn is_encrypted(&self) -> bool {
@@ -158,7 +161,7 @@ impl<'a> BackupAccess<'a> {
             image: options.image.clone().or(sidecar.image),
             image_pull_policy: sidecar.image_pull_policy,
             name: QUERY_CONTAINER.to_owned(),
-            resources: options.resources.clone().or(sidecar.resources),
+            resources: Some(options.resources.clone()),
             security_context: sidecar.security_context,
             termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
             volume_mounts: Some(mounts),

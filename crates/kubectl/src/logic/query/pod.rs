@@ -3,6 +3,7 @@
 use druid_api::{Etcd, names};
 use druid_common::exit::USAGE;
 use druid_operator_core::render::QUERY_CONTAINER;
+use druid_util::quantity;
 use k8s_openapi::api::core::v1::{ContainerState, Pod, PodCondition, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube_core::ResourceExt as _;
@@ -30,6 +31,29 @@ pub(crate) fn resources(memory_limit: Option<u64>) -> ResourceRequirements {
         limits: Some(amounts("1", memory_limit.unwrap_or(DEFAULT_MEMORY_LIMIT)).into()),
         claims: None,
     }
+}
+
+/// Returns the resources for a namespace that rejects [`resources`]. Its `LimitRange` and its quota admit the sidecar's.
+pub(crate) fn fallback_resources(
+    mut sidecar: ResourceRequirements,
+    memory_limit: Option<u64>,
+) -> ResourceRequirements {
+    let Some(bytes) = memory_limit else {
+        return sidecar;
+    };
+    let limit = Quantity(bytes.to_string());
+
+    // A request must not exceed its limit.
+    if let Some(requests) = &mut sidecar.requests
+        && let Some(request) = requests.get_mut("memory")
+        && quantity::bytes(&request.0).is_ok_and(|requested| requested > bytes)
+    {
+        request.clone_from(&limit);
+    }
+
+    let limits = sidecar.limits.get_or_insert_default();
+    limits.insert("memory".to_owned(), limit);
+    sidecar
 }
 
 /// Returns a member's node. The leader's is preferred, because its sidecar writes the newest snapshots.
@@ -146,6 +170,24 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    #[test]
+    fn fallback_has_the_resources_of_the_sidecar_and_the_specified_memory_limit() {
+        let with_memory = |request: &str, limit: &str| -> ResourceRequirements {
+            let requests = json!({ "cpu": "100m", "memory": request });
+            let limits = json!({ "cpu": "2", "memory": limit });
+            from_value(json!({ "requests": requests, "limits": limits })).unwrap()
+        };
+        let sidecar = with_memory("128Mi", "512Mi");
+
+        for (limit, expected) in [
+            (None, sidecar.clone()),
+            (Some(1_000_000_000), with_memory("128Mi", "1000000000")),
+            (Some(100_000_000), with_memory("100000000", "100000000")),
+        ] {
+            assert_eq!(fallback_resources(sidecar.clone(), limit), expected);
+        }
+    }
 
     #[test]
     fn container_state_names_the_cause() {
