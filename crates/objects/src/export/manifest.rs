@@ -63,13 +63,26 @@ pub(super) fn prepare(resource: &str, object: &mut Value) -> Vec<ExportWarning> 
         warnings.push(ExportWarning::Terminating);
     }
 
-    remove(object, "", &["status"]);
+    if !may_store_status(resource, object) {
+        remove(object, "", &["status"]);
+    }
     remove(object, "/metadata", &SERVER_METADATA);
     ownership::pack(object);
     if object["metadata"]["annotations"] == json!({}) {
         remove(object, "/metadata", &["annotations"]);
     }
     warnings
+}
+
+/// The status of a custom resource is ordinary data unless its CRD has the status subresource. The CRD need not be in the
+/// export, so only a write to that subresource counts as evidence. If the evidence is missing, the API server ignores the
+/// status of the new object.
+fn may_store_status(resource: &str, object: &Value) -> bool {
+    let is_custom = resource.contains('/') && ![CRDS, API_SERVICES].contains(&resource);
+    let managers = object["metadata"]["managedFields"].as_array();
+    let mut managers = managers.into_iter().flatten();
+
+    is_custom && !managers.any(|entry| entry["subresource"] == "status")
 }
 
 fn prepare_resource(resource: &str, object: &mut Value) -> Option<ExportWarning> {

@@ -52,7 +52,7 @@ impl Ownership {
 
 pub(super) fn pack(object: &mut Value) {
     let mut entries = take_list(object, "/metadata", "managedFields");
-    // An export has no status.
+    // An export has no status that was written through its subresource.
     entries.retain(|entry| entry["subresource"] != "status");
 
     let mut moved = Map::new();

@@ -71,6 +71,29 @@ fn finished_work_and_hooks_are_exported_only_by_name() {
 }
 
 #[test]
+fn status_is_kept_only_where_it_can_be_ordinary_data() {
+    let written_to = |subresource: Option<&str>| {
+        let managers = json!([{ "manager": "controller", "subresource": subresource }]);
+        json!({ "metadata": { "managedFields": managers }, "status": { "phase": "Synced" } })
+    };
+
+    for (path, object, is_kept) in [
+        ("/x.io/applications/a/b", written_to(None), true),
+        ("/x.io/applications/a/b", written_to(Some("status")), false),
+        ("/deployments/a/b", written_to(None), false),
+        (&format!("/{CRDS}/things.x.io"), written_to(None), false),
+        (&format!("/{API_SERVICES}/v1.x.io"), written_to(None), false),
+    ] {
+        let manifest = exported(path, &object).manifest.unwrap();
+        assert_eq!(
+            manifest.get("status").is_some(),
+            is_kept,
+            "{path}: {object}"
+        );
+    }
+}
+
+#[test]
 fn a_restore_task_is_not_exported() {
     let task = ObjectKey::parse("/", b"/druid.gardener.cloud/etcdopstasks/a/b").unwrap();
     assert!(Export::new(Secrets::Shown, false).ignores(&task));

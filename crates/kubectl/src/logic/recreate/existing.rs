@@ -42,7 +42,8 @@ pub(crate) fn has_content(live: &Value, manifest: &Manifest) -> bool {
     fields.all(|(name, wanted)| match name.as_str() {
         // The annotations of a ServiceAccount configure its cloud identity. Elsewhere, controllers keep state in them.
         "metadata" if !manifest.id.is_core("ServiceAccount") => true,
-        "apiVersion" | "stringData" => true,
+        // A controller keeps changing the status, and the API server may have ignored the exported one.
+        "apiVersion" | "status" | "stringData" => true,
         _ => contains(&live[name], wanted),
     })
 }

@@ -5,7 +5,7 @@ use druid_upgrade::problem::Diagnostic as _;
 use kube_core::Status;
 use serde_json::{Value, json};
 
-use super::existing::{Treatment, treatment};
+use super::existing::{Treatment, has_content, treatment};
 use super::input::{InputError, parse};
 use super::manifest::Manifest;
 use super::plan::Plan;
@@ -85,6 +85,14 @@ fn words_that_resemble_numbers_stay_strings() {
         u64::MAX
     ]);
     assert_eq!(manifest(&thing).object, thing);
+}
+
+#[test]
+fn another_status_is_no_difference() {
+    let mut exported = object("Thing", "a");
+    exported["status"] = json!({ "phase": "Synced" });
+
+    assert!(has_content(&object("Thing", "a"), &manifest(&exported)));
 }
 
 #[test]
