@@ -5,6 +5,7 @@
 
 mod images;
 mod refusal;
+mod schema;
 mod spread;
 mod store_url;
 
@@ -151,6 +152,8 @@ pub fn manifest(
     etcd.metadata.namespace = Some(options.namespace.clone());
 
     let notices = validate(&etcd).map_err(Refusal::InvalidSpec)?.notices;
+    schema::check(options)?;
+
     let mut warnings: Vec<_> = notices.into_iter().map(CreateWarning::Spec).collect();
     if capacity.value() < needed.value() {
         warnings.push(CreateWarning::SmallVolume { capacity, needed });

@@ -264,6 +264,35 @@ fn spec_that_the_operator_would_reject_is_refused() {
 }
 
 #[test]
+fn values_that_the_crd_would_reject_are_refused() {
+    let refusal = |options: &CreateOptions| manifest(options, NEWEST, ONE_NODE).err();
+
+    for bucket in ["ab", "bucket-", "_bucket", "my+bucket", &"b".repeat(64)] {
+        let options = options(&format!("s3://{bucket}/main"));
+        assert_eq!(
+            refusal(&options),
+            Some(Refusal::InvalidBucket(bucket.to_owned()))
+        );
+    }
+    assert_eq!(refusal(&options("swift://My_bucket.1/main")), None);
+
+    for (window, is_valid) in [
+        ("0", false),
+        ("+1h", false),
+        (".5h", false),
+        ("1.h", false),
+        ("0s", true),
+        ("1.5h0.5m", true),
+    ] {
+        let options = CreateOptions {
+            restore_window: window.to_owned(),
+            ..on_s3()
+        };
+        assert_eq!(refusal(&options).is_none(), is_valid, "{window}");
+    }
+}
+
+#[test]
 fn missing_secrets_are_refused_and_unreadable_ones_are_not() {
     let options = CreateOptions {
         encryption_secret: Some("key".to_owned()),

@@ -11,6 +11,15 @@ pub enum Refusal {
     #[error("InvalidSpec: {0}")]
     InvalidSpec(SpecErrors),
     #[error(
+        "InvalidSpec: spec.backup.store.container: invalid bucket name {0:?}; in --store, use 3 to 63 letters, digits, \
+         `.`, `_` or `-`, with a letter or a digit at both ends"
+    )]
+    InvalidBucket(String),
+    #[error(
+        "InvalidSpec: spec.backup.restoreWindow: invalid duration {0:?}; set --restore-window to a value such as 24h or 0s"
+    )]
+    InvalidRestoreWindow(String),
+    #[error(
         "StoreSecretMissing: Secret {name} does not exist in namespace {namespace}; create it with {} (see \
          docs/guides/stores.md), or name another Secret with --store-secret{}",
         secret_keys(*provider),
