@@ -38,7 +38,7 @@ pub use labels::{LabelSelector, SelectorError};
 pub use metadata::{Metadata, Owner};
 pub use patch::{Patch, patch};
 pub use problem::ObjectProblem;
-pub use query::{Query, QueryError};
+pub use query::{Query, QueryError, is_type_name_of};
 pub use relatives::{Relative, first_helm_record};
 pub use secret::{Secrets, is_secret};
 pub use shortfall::Shortfall;

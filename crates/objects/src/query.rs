@@ -158,10 +158,7 @@ impl TypeName {
         });
         let kinds = schema::kinds().map(|(group, kind)| (group, kind.to_lowercase(), plural(kind)));
         for (group, singular, resource) in kinds.chain(stored_as_json) {
-            let short_names = SHORT_NAMES
-                .split(' ')
-                .filter_map(|it| it.strip_suffix(&singular)?.strip_suffix('='));
-            if short_names
+            if short_names(&singular)
                 .chain([&*singular, &plural(&singular)])
                 .any(|it| parsed.is(group, it) || text == "all" && CATEGORY_ALL.contains(&it))
             {
@@ -210,6 +207,22 @@ impl TypeName {
             self.resources.insert(format!("{group}/{plural}"));
         }
     }
+}
+
+/// Returns whether a type on the command line, such as `deploy` or `deployments.apps`, names a kind. The short names and
+/// irregular plurals of custom resources are not recognized, because only their CRDs have them.
+pub fn is_type_name_of(text: &str, group: &str, kind: &str) -> bool {
+    let wanted = TypeName::parse(text);
+    let singular = kind.to_lowercase();
+
+    short_names(&singular)
+        .chain([&*singular, &plural(kind)])
+        .any(|name| wanted.is(group, name))
+}
+
+fn short_names(singular: &str) -> impl Iterator<Item = &str> {
+    let pairs = SHORT_NAMES.split(' ');
+    pairs.filter_map(move |pair| pair.strip_suffix(singular)?.strip_suffix('='))
 }
 
 fn plural(kind: &str) -> String {

@@ -137,7 +137,7 @@ fn require_namespace(id: &ObjectId, required: Option<&str>) -> Result<(), InputE
 fn allow_overwrite(manifests: &mut [Manifest], name: &str) -> Result<(), InputError> {
     let mut named: Vec<_> = manifests
         .iter_mut()
-        .filter(|manifest| manifest.id.kind_and_name().eq_ignore_ascii_case(name))
+        .filter(|manifest| manifest.id.is_named(name))
         .collect();
     let [manifest] = named.as_mut_slice() else {
         return Err(InputError::Overwrite {

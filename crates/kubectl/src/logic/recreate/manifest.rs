@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use druid_objects::Ownership;
+use druid_objects::{Ownership, is_type_name_of};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -86,6 +86,15 @@ impl ObjectId {
 
     pub(crate) fn is_crd(&self) -> bool {
         *self == Self::crd(&self.name)
+    }
+
+    /// Returns whether `TYPE/NAME`, as kubectl accepts it, names this object.
+    pub(crate) fn is_named(&self, type_and_name: &str) -> bool {
+        let Some((type_name, name)) = type_and_name.split_once('/') else {
+            return false;
+        };
+        let GroupKind { group, kind } = &self.group_kind;
+        name.eq_ignore_ascii_case(&self.name) && is_type_name_of(type_name, group, kind)
     }
 
     /// Returns `KIND/NAME`, as `--overwrite` takes it.

@@ -96,6 +96,27 @@ fn another_status_is_no_difference() {
 }
 
 #[test]
+fn overwrite_accepts_the_type_names_of_kubectl() {
+    let mut deployment = object("Deployment", "a");
+    deployment["apiVersion"] = json!("apps/v1");
+    let input = json!([object("ConfigMap", "a"), deployment]).to_string();
+    let overwritten = |name: &str| {
+        let manifests = parse(&input, None, &[name.to_owned()]).ok()?;
+        manifests.iter().position(|manifest| manifest.may_overwrite)
+    };
+
+    for name in ["ConfigMap/a", "configmaps/a", "cm/a"] {
+        assert_eq!(overwritten(name), Some(0), "{name}");
+    }
+    for name in ["deploy/a", "deployment.apps/a", "deployments.v1.apps/a"] {
+        assert_eq!(overwritten(name), Some(1), "{name}");
+    }
+    for name in ["a", "all/a", "cm/b", "deployment.other.io/a"] {
+        assert_eq!(overwritten(name), None, "{name}");
+    }
+}
+
+#[test]
 fn ambiguous_input_is_refused() {
     let yaml = to_yaml(&object("Secret", "a"));
     let refusal = |text: &str| parse(text, None, &[]).unwrap_err();
