@@ -1,6 +1,7 @@
 //! The plugin's command line.
 
 mod create;
+mod etcd_names;
 mod overview;
 pub(super) mod query;
 mod recreate;

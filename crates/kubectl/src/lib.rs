@@ -52,7 +52,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
-use crate::logic::{ChangeRequest, Scope, Targets};
+use crate::logic::{ChangeRequest, Scope, Targets, ignores_namespace_flag};
 pub use args::{Args, VersionArgs};
 use args::{Command, ProtectionCommand, ReconciliationCommand, UpgradeCommand};
 use complete::Choices;
@@ -132,7 +132,21 @@ pub fn parse(line: Vec<OsString>) -> Result<Args, clap::Error> {
     Ok(Plugin::from_arg_matches(&matches)?.args)
 }
 
+/// Returns the value of `-n` if it has no effect. That is no error, because a shell alias may add the flag to every command.
+fn ignored_namespace(args: &Args) -> Option<&str> {
+    let namespace = args.connection.namespace.as_deref()?;
+    let is_ignored = ignores_namespace_flag(namespace, args.command.etcd_names());
+    is_ignored.then_some(namespace)
+}
+
 pub async fn run(args: Args) -> ExitCode {
+    if let Some(namespace) = ignored_namespace(&args) {
+        output::eprint_line(format_args!(
+            "warning: -n {namespace} is ignored: in this command, it selects the Etcd's namespace, and NAMESPACE/NAME \
+             takes precedence"
+        ));
+    }
+
     match Box::pin(dispatch(args)).await {
         Ok(code) => code,
         Err(error) => {
@@ -247,6 +261,23 @@ mod tests {
                     command: UpgradeCommand::Pause(_)
                 }
             ));
+        }
+    }
+
+    #[test]
+    fn namespace_flag_without_an_effect_is_reported() {
+        for (line, is_ignored) in [
+            ("usage a/main -n b", true),
+            ("upgrade pause a/main c/main -n b", true),
+            ("usage a/main -n a", false),
+            ("usage a/main", false),
+            ("upgrade pause a/main main -n b", false),
+            ("list -n b", false),
+            ("objects a/main -n b", false),
+        ] {
+            let words = [PLUGIN].into_iter().chain(line.split(' '));
+            let args = parse(words.map(Into::into).collect()).unwrap();
+            assert_eq!(ignored_namespace(&args).is_some(), is_ignored, "{line}");
         }
     }
 

@@ -58,7 +58,8 @@ pub use resources::{
 pub use snapshot::{SnapshotKind, snapshot_task};
 pub use stored_state::StoredStates;
 pub use target::{
-    Consent, Key, Name, NoName, NotChosen, Scope, TargetArgs, Targets, Unanswered, consent, is_yes,
+    Consent, Key, Name, NoName, NotChosen, Scope, TargetArgs, Targets, Unanswered, consent,
+    ignores_namespace_flag, is_yes,
 };
 pub use task::TaskSummary;
 pub use tasks::{TaskChanges, TaskRow, tasks};

@@ -40,6 +40,12 @@ impl FromStr for Name {
     }
 }
 
+/// Returns whether `-n` has no effect, because every Etcd is specified with another namespace.
+pub fn ignores_namespace_flag(namespace: &str, etcds: &[Name]) -> bool {
+    let is_elsewhere = |etcd: &Name| etcd.namespace.as_ref().is_some_and(|own| own != namespace);
+    !etcds.is_empty() && etcds.iter().all(is_elsewhere)
+}
+
 /// The namespace and name of an Etcd.
 pub type Key = (String, String);
 
