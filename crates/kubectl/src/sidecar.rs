@@ -57,8 +57,10 @@ enum QueryError {
     /// The API server could not connect to the pod.
     #[error("{message}; {}", network_policy_hint(*port))]
     Dial { message: String, port: u16 },
-    #[error("the pod has no IP address, because it is pending or terminating")]
-    NoPodIp,
+    #[error(
+        "the API server cannot proxy to the pod: it is pending or terminating, or has a loopback or link-local IP address"
+    )]
+    UnusablePodIp,
     #[error("a test restore requires the permission to list Leases: {0}")]
     LeasesUnknown(String),
     #[error("status {status}: {}", excerpt(body.trim(), MAX_ERROR_CHARS))]
@@ -403,9 +405,10 @@ fn lease_uid<'a>(spec: &Spec, pod: &str, leases: &'a Lookup<Vec<Lease>>) -> Opti
 fn proxy_error(body: &[u8], port: u16) -> Option<QueryError> {
     let message = api_server_error(body)?;
 
-    // This message looks like a denial, but the API server sends it if `status.podIP` is empty.
+    // This message looks like a denial, but the API server sends it if `status.podIP` is empty or not a global unicast
+    // address.
     if message == "address not allowed" {
-        return Some(QueryError::NoPodIp);
+        return Some(QueryError::UnusablePodIp);
     }
 
     let is_dial_error = message.contains("dial tcp");
@@ -459,7 +462,11 @@ mod tests {
     fn pod_without_an_ip_address_is_not_reported_as_a_denial() {
         let body = br#"{"kind":"Status","message":"address not allowed","code":400}"#;
         let error = proxy_error(body, 8080);
-        assert!(matches!(error, Some(QueryError::NoPodIp)), "{error:?}");
+        assert!(
+            matches!(error, Some(QueryError::UnusablePodIp)),
+            "{error:?}"
+        );
+        assert!(error.unwrap().to_string().contains("loopback"));
     }
 
     #[test]
