@@ -48,7 +48,7 @@ enum Error {
     /// The message names a single snapshot as the user did.
     #[error("{0}")]
     Restore(String),
-    #[error("{}: {source}; specify another --restoration-temp-snapshots-dir", path.display())]
+    #[error("{}: {source}; specify another --temp-dir", path.display())]
     Temporary {
         path: PathBuf,
         source: std::io::Error,

@@ -58,7 +58,7 @@ pub struct Args {
     #[arg(long, value_name = "LIST", default_value = "http://localhost:2380")]
     pub(super) initial_advertise_peer_urls: Vec<String>,
     /// Temporary directory with space for one uncompressed full snapshot. Default: on the data directory's volume.
-    #[arg(long, alias = "temp-dir", value_name = "DIR")]
+    #[arg(long, visible_alias = "temp-dir", value_name = "DIR")]
     pub(super) restoration_temp_snapshots_dir: Option<PathBuf>,
     /// Increase the revision by N, so that no client resumes from a lost revision.
     #[arg(long, value_name = "N", default_value_t = 0,
