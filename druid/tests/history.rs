@@ -214,6 +214,29 @@ fn period_and_target_time_select_the_same_revision() {
 }
 
 #[test]
+fn diff_since_a_time_before_the_backups_starts_at_the_oldest_revision() {
+    const EARLY: &str = "2001-01-01T00:00:00Z";
+    let workdir = with_base();
+    put_delta(&workdir, 102, &[b"a", b"b"]);
+
+    let output = exits(
+        &mut on(&workdir, "diff", &["--since", EARLY, "-o", "json"]),
+        0,
+    );
+    assert_eq!(column(&json(&output)["changes"], "key"), json!(["a", "b"]));
+    let warning = stderr(&output);
+    assert!(
+        warning.contains("up to revision 101 are unknown"),
+        "{warning}"
+    );
+
+    exits(
+        &mut on(&workdir, "diff", &["--since", EARLY, "--until", EARLY]),
+        1,
+    );
+}
+
+#[test]
 fn corrupt_or_missing_delta_is_reported_and_never_listed() {
     let workdir = with_base();
     put_delta(&workdir, 102, &[b"a"]);

@@ -147,7 +147,7 @@ struct Comparison {
 impl Comparison {
     fn run(mut self, first: &KeyReader, second: Option<&KeyReader>) -> Result<ExitCode, Error> {
         let filter = |record: &KeyValue<'_>| Keep::value_if(self.selection.needs(record.key));
-        let earlier = first.read(self.from, &filter)?;
+        let earlier = first.read_start(self.from, &filter)?;
         let later = second.unwrap_or(first).read(self.to, &filter)?;
 
         // Only the replay resolves a time to a revision.

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use druid_backup_core::point::Target;
+use druid_backup_core::point::{Cause, Target};
 use druid_backup_core::restorable::{BaseChoice, Loss, Refusal};
 use druid_backup_core::timeline::{SelectError, TimelineSelector};
 use druid_store::input::{Input, Preparation};
@@ -158,8 +158,42 @@ impl KeyReader {
         target: Target,
         filter: RecordFilter<'_>,
     ) -> Result<Keyspace, KeyReadError> {
-        let keyspace = Keyspace::replay(&self.source(target), filter, &self.start_progress())
-            .map_err(|it| self.explain(it))?;
+        self.replay(target, filter)
+            .map_err(|error| self.explain(error))
+    }
+
+    /// Like [`Self::read`], for the start of a period. A time before the backups selects the oldest restorable revision.
+    pub(super) fn read_start(
+        &self,
+        target: Target,
+        filter: RecordFilter<'_>,
+    ) -> Result<Keyspace, KeyReadError> {
+        let error = match self.replay(target, filter) {
+            Ok(keyspace) => return Ok(keyspace),
+            Err(error) => error,
+        };
+
+        if let Target::Time(time) = target
+            && let RestoreError::Refused(Refusal::Unreachable(refusal)) = &error
+            && refusal.cause == Cause::TooEarly
+            && let Some(oldest) = refusal.nearest.later
+            && oldest.timeline.is_none()
+            && self.file().is_none()
+        {
+            let revision = oldest.revision;
+            super::output::warn(
+                self.command,
+                &format!(
+                    "warning: the backups start after {time:.0}, so the changes up to revision {revision} are unknown"
+                ),
+            );
+            return self.read(Target::Revision(revision), filter);
+        }
+        Err(self.explain(error))
+    }
+
+    fn replay(&self, target: Target, filter: RecordFilter<'_>) -> Result<Keyspace, RestoreError> {
+        let keyspace = Keyspace::replay(&self.source(target), filter, &self.start_progress())?;
         if let Some(warning) = &keyspace.time_warning {
             super::output::warn(self.command, &format!("warning: {warning}"));
         }
