@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use test_support::etcd::Release;
 use test_support::etcd_gateway as gateway;
 use test_support::snapshotter::{Live, assert_same, restored};
-use test_support::stores::{BUCKET, S3Server};
+use test_support::stores::proxy::{Act, Proxy};
+use test_support::stores::{BUCKET, S3_SECRET, S3Server};
 use test_support::workdir::{
     DELTA, FULL, Workdir, druid, files, genuine, json, large, misused, refused, stderr, stdout,
     succeed, verified,
@@ -444,6 +445,49 @@ fn copy_errors_include_a_remedy() {
     let output = in_task.env("REQUIRE_SNAPSHOTS", "true").output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("spec.sourceStore"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_reports_unreadable_tags_in_its_json() {
+    let server = S3Server::start_locked();
+    let denying_tags = Proxy::start(&server, |request| {
+        if request.line.contains("tagging") {
+            Act::Status(403)
+        } else {
+            Act::Pass
+        }
+    })
+    .await;
+    let workdir = Workdir::genuine();
+    let bucket = format!("s3://{BUCKET}/a");
+    let mut copy = druid(&[
+        "copy",
+        "--source-storage-provider=Local",
+        "--source-store-prefix=/",
+        &format!("--source-store-container={}", workdir.text("store")),
+        "--storage-provider=S3",
+        &format!("--store-container={BUCKET}"),
+        "--store-prefix=a",
+    ]);
+    succeed(copy.envs(server.variables()));
+    // In S3, only the tags of a version below a delete marker are read.
+    server.ask("DELETE", &format!("a/v2/{FULL}"), "", &[], "");
+
+    let mut restore = druid(&[
+        "restore",
+        &bucket,
+        "-o",
+        "json",
+        "--data-dir",
+        &workdir.text("data"),
+    ]);
+    let output = succeed(restore.envs(server.variables_for(&denying_tags.url(), S3_SECRET)));
+
+    let warnings = json(&output)["warnings"].to_string();
+    assert!(
+        warnings.contains("tags of snapshots are unreadable"),
+        "{warnings}"
+    );
 }
 
 #[test]

@@ -71,6 +71,7 @@ pub async fn run(args: Args) -> ExitCode {
         Err(error) => output::fail("restore", &error),
         Ok(mut report) => {
             report.milliseconds = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+            report.add_logged_warnings(super::warnings::logged());
             match output {
                 Format::Json => output::json(&report),
                 Format::Text => output::say(report.text()),

@@ -1,28 +1,38 @@
 //! Collects the warnings that are logged during a short command. They are printed after a success; a failure is one
 //! line with its cause.
 
-use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::process::ExitCode;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tracing::Level;
 
+/// Each warning once, in the order of logging. Like the subscriber, the list belongs to the process.
+static LOGGED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
 /// Runs a command, and prints each of its warnings once.
 pub async fn printed(name: &str, command: impl Future<Output = ExitCode>) -> ExitCode {
-    let (warnings, mut seen) = (collect(), BTreeSet::new());
+    install_subscriber();
+
     let code = command.await;
-    for warning in warnings.try_iter() {
-        if code == ExitCode::SUCCESS && seen.insert(warning.clone()) {
+    if code == ExitCode::SUCCESS {
+        for warning in logged() {
             super::output::warn(name, &format!("warning: {warning}"));
         }
     }
     code
 }
 
-/// Installs the subscriber, and returns one message for each warning.
-fn collect() -> Receiver<String> {
-    let (sender, warnings) = channel();
+/// Returns the warnings so far, for a command that also reports them in JSON.
+pub(super) fn logged() -> Vec<String> {
+    lock().clone()
+}
+
+fn lock() -> MutexGuard<'static, Vec<String>> {
+    LOGGED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn install_subscriber() {
     // Only a test can have installed a subscriber already.
     let _ = tracing_subscriber::fmt()
         .with_max_level(Level::WARN)
@@ -30,20 +40,21 @@ fn collect() -> Receiver<String> {
         .with_level(false)
         .with_target(false)
         .without_time()
-        .with_writer(move || Collector(sender.clone()))
+        .with_writer(|| Collector)
         .try_init();
-    warnings
 }
 
 /// The formatter passes each event in a single call.
-struct Collector(Sender<String>);
+struct Collector;
 
 impl Write for Collector {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        // The receiver is gone only after the command has ended.
-        let _ = self
-            .0
-            .send(String::from_utf8_lossy(event).trim().to_owned());
+        let warning = String::from_utf8_lossy(event).trim().to_owned();
+
+        let mut logged = lock();
+        if !logged.contains(&warning) {
+            logged.push(warning);
+        }
         Ok(event.len())
     }
 

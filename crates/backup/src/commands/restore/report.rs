@@ -162,6 +162,15 @@ impl Report {
         }
     }
 
+    /// Adds the warnings of other modules, such as the one about unreadable tags.
+    pub(super) fn add_logged_warnings(&mut self, logged: Vec<String>) {
+        for warning in logged {
+            if !self.warnings.contains(&warning) {
+                self.warnings.push(warning);
+            }
+        }
+    }
+
     pub(super) fn text(&self) -> Lines {
         let mut text = Lines::default();
         let base = self.base.rsplit('/').next().unwrap_or(&self.base);
