@@ -13,6 +13,7 @@
 //! - The compaction Job is protected, whereas etcd-druid admits all changes to Jobs. The Job controller writes only
 //!   `jobs/status`, which the webhook does not intercept. The garbage collector deletes the Jobs of tasks, so it must
 //!   be exempt, as it is by default. A copy Job belongs to a task and is not protected.
+//! - `kubectl rollout restart` is admitted. It changes no setting, and the operator restarts one member at a time.
 //! - A PVC is identified by its own labels, which Kubernetes copies from the StatefulSet's selector. It therefore stays
 //!   protected while the StatefulSet does not exist.
 //!
@@ -23,6 +24,7 @@ pub mod certificate;
 mod etcd;
 pub mod metrics;
 mod request;
+mod restart;
 mod verdict;
 
 use std::collections::BTreeSet;
@@ -73,6 +75,9 @@ pub fn judge<'a>(request: &'a Request, rules: &Protection) -> Next<'a> {
     };
     if request.user == rules.operator.to_string() {
         return Next::from(AllowReason::Operator);
+    }
+    if request.is_restart {
+        return Next::from(AllowReason::Restart);
     }
     if component == Component::Scale {
         return Next::StatefulSet(request.item(component));

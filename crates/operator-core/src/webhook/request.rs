@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use thiserror::Error;
 
+use super::restart::is_restart;
 use crate::render::COPY_JOB;
 
 /// A request to change an object.
@@ -23,6 +24,8 @@ pub struct Request {
     pub user: String,
     /// The old and the new object, as far as the operation has them.
     pub objects: Vec<Object>,
+    /// Whether the request only restarts the pods of a StatefulSet, as `kubectl rollout restart` does.
+    pub is_restart: bool,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
@@ -223,13 +226,28 @@ struct Metadata {
     deletion_timestamp: Option<Value>,
 }
 
+/// Parses the review again, because no other rule needs the complete objects.
+fn only_restarts(body: &[u8]) -> Result<bool, serde_json::Error> {
+    let mut review: Value = serde_json::from_slice(body)?;
+    let mut take = |pointer| {
+        review
+            .pointer_mut(pointer)
+            .map(Value::take)
+            .unwrap_or_default()
+    };
+    Ok(is_restart(
+        take("/request/oldObject"),
+        take("/request/object"),
+    ))
+}
+
 impl Request {
     /// Parses an `AdmissionReview`.
     ///
     /// # Errors
     /// Fails if the body is malformed, has another version, or contains no request.
-    pub fn read(review: &[u8]) -> Result<Self, ReviewError> {
-        let review: Review = serde_json::from_slice(review)?;
+    pub fn read(body: &[u8]) -> Result<Self, ReviewError> {
+        let review: Review = serde_json::from_slice(body)?;
         let version = review.api_version;
         let Some(raw) = review.request.filter(|_| version == VERSION) else {
             return Err(ReviewError::NoRequest { version });
@@ -249,11 +267,16 @@ impl Request {
             let labels = it.metadata.labels.as_ref().unwrap_or(&none);
             Object::of(labels, it.metadata.deletion_timestamp.is_some())
         });
+        let component = component.map(|(.., component)| component);
+        let updates_stateful_set =
+            raw.operation == Operation::Update && component == Some(Component::StatefulSet);
+
         Ok(Self {
             objects: objects.collect(),
+            is_restart: updates_stateful_set && only_restarts(body)?,
             uid: raw.uid,
             operation: raw.operation,
-            component: component.map(|(.., component)| component),
+            component,
             namespace: raw.namespace,
             name: name.unwrap_or_default(),
             user: raw.user_info.username,

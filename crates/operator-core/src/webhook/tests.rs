@@ -653,3 +653,45 @@ fn collection_item_uses_its_own_name() {
     let request = Request::read(review.to_string().as_bytes()).unwrap();
     assert_eq!((request.name.as_str(), request.objects.len()), ("y", 1));
 }
+
+#[test]
+fn rollout_restart_is_admitted_only_without_any_other_change() {
+    let mut original = labelled(Some("a"));
+    original["spec"] = json!({ "replicas": 3, "template": { "metadata": {} } });
+    let restarted_at = |time: &str| {
+        let mut set = original.clone();
+        set["metadata"]["generation"] = json!(2);
+        set["spec"]["template"]["metadata"]["annotations"] = json!({ names::RESTARTED_AT: time });
+        set
+    };
+    let verdict = |old: &Value, new: &Value| {
+        let request = TestRequest {
+            old: old.clone(),
+            new: new.clone(),
+            ..TestRequest::default()
+        };
+        request.with(etcd())
+    };
+
+    for old in [&original, &restarted_at("1")] {
+        assert_eq!(
+            verdict(old, &restarted_at("2")),
+            allowed(AllowReason::Restart)
+        );
+    }
+
+    for (pointer, value) in [
+        ("/spec/replicas", json!(0)),
+        ("/metadata/labels", json!({})),
+        (
+            "/spec/template/metadata/annotations",
+            json!({ names::RESTARTED_AT: "2", "other": "" }),
+        ),
+        ("/spec/template/metadata", json!({})),
+    ] {
+        let mut new = restarted_at("2");
+        *new.pointer_mut(pointer).unwrap() = value;
+        let verdict = verdict(&restarted_at("1"), &new);
+        assert!(matches!(verdict, Admission::Denied(_)), "{pointer}");
+    }
+}

@@ -34,6 +34,8 @@ pub enum AllowReason {
     RuntimeComponent,
     /// The request comes from the operator.
     Operator,
+    /// The request only restarts the pods of a StatefulSet.
+    Restart,
     /// A member is renewing a Lease of its own Etcd.
     OwnLease,
     /// The request comes from an exempt service account and does not conflict with a reconcile.
