@@ -23,7 +23,7 @@ use super::args::{Format, RecreateArgs};
 use super::connect::{Cluster, Connection};
 use super::error::KubectlError;
 use super::output::{eprint_line, say, show};
-use crate::logic::recreate::input::{self, InputError};
+use crate::logic::recreate::input::{self, Input, InputError};
 use crate::logic::recreate::manifest::Manifest;
 use crate::logic::recreate::plan::Plan;
 use crate::logic::recreate::problem::RecreateProblem;
@@ -81,8 +81,9 @@ async fn recreate(
         path: args.filename.clone(),
         source,
     })?;
-    let manifests = input::parse(&text, connection.namespace.as_deref(), &args.overwrite)?;
-    check_notes(&ExportNotes::parse(&text), cluster, args).await?;
+    let Input { manifests, notes } =
+        input::parse(&text, connection.namespace.as_deref(), &args.overwrite)?;
+    check_notes(&notes, cluster, args).await?;
 
     let objects = counted(manifests.len() as u64, "object");
     eprint_line(format_args!("recreating {objects} in {}", cluster.server));

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 pub use self::manifest::ExportWarning;
-pub use self::markers::{EXPORT_END, EXPORT_START, ExportNotes, is_truncated};
+pub use self::markers::{EXPORT_END, EXPORT_START, ExportNotes, NOTES_FIELD, is_truncated};
 pub use self::omission::is_plain_default_account;
 use self::omission::{Omission, omission};
 pub use self::ownership::Ownership;

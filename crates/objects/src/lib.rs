@@ -30,7 +30,7 @@ pub use decode::{Decoded, decode, metadata, remove_managed_fields};
 pub use deletion::{DeletionMark, PendingDeletions, deletion_mark};
 pub use encryption::{EncryptionConfigError, EncryptionKeys};
 pub use export::{
-    EXPORT_END, EXPORT_START, Export, ExportNotes, ExportWarning, Exported, Ownership,
+    EXPORT_END, EXPORT_START, Export, ExportNotes, ExportWarning, Exported, NOTES_FIELD, Ownership,
     ServedVersions, is_plain_default_account, is_truncated,
 };
 pub use key::{ObjectKey, Prefixes};

@@ -71,6 +71,32 @@ pub(super) fn pack(object: &mut Value) {
     }
 }
 
+/// Returns the content of the export's own entry.
+pub(super) fn export_fields(manifest: &Value) -> Option<&Value> {
+    let mut entries = manifest["metadata"]["managedFields"].as_array()?.iter();
+    entries
+        .find(|entry| entry["manager"] == EXPORT_MANAGER)?
+        .get("fieldsV1")
+}
+
+/// Like [`export_fields`], but adds the entry if it is missing.
+pub(super) fn export_fields_mut(manifest: &mut Value) -> Option<&mut Map<String, Value>> {
+    let has_entry = export_fields(manifest).is_some();
+    let metadata = manifest.get_mut("metadata")?.as_object_mut()?;
+    let entries = metadata
+        .entry("managedFields")
+        .or_insert(json!([]))
+        .as_array_mut()?;
+    if !has_entry {
+        entries.push(json!({ "manager": EXPORT_MANAGER, "fieldsV1": {} }));
+    }
+
+    let entry = entries
+        .iter_mut()
+        .find(|entry| entry["manager"] == EXPORT_MANAGER)?;
+    entry.get_mut("fieldsV1")?.as_object_mut()
+}
+
 /// Returns whether Helm, or a client-side or server-side apply, has deployed a stored object.
 pub(super) fn is_deployed(object: &Value) -> bool {
     let annotations = &object["metadata"]["annotations"];

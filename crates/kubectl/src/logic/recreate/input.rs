@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use druid_common::text::{YamlError, kubernetes_manifests};
-use druid_objects::{EXPORT_END, Ownership, is_truncated};
+use druid_objects::{EXPORT_END, ExportNotes, NOTES_FIELD, Ownership, is_truncated};
 use serde_json::Value;
 use thiserror::Error;
 
@@ -29,6 +29,8 @@ pub(crate) enum InputError {
         "the input is not valid YAML or JSON: {0}; correct it, and separate YAML documents with ---"
     )]
     Syntax(#[from] YamlError),
+    #[error("the field {NOTES_FIELD} is invalid; undo your edits of it, or repeat the export")]
+    InvalidNotes,
     #[error(
         "object {number} of the input has no {field}; use the output of `druid objects --export`"
     )]
@@ -49,19 +51,31 @@ pub(crate) enum InputError {
     Overwrite { name: String, count: usize },
 }
 
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Input {
+    pub(crate) manifests: Vec<Manifest>,
+    pub(crate) notes: ExportNotes,
+}
+
 /// `namespace` and `overwrite` are the values of the flags.
 pub(crate) fn parse(
     text: &str,
     namespace: Option<&str>,
     overwrite: &[String],
-) -> Result<Vec<Manifest>, InputError> {
+) -> Result<Input, InputError> {
     if is_truncated(text) {
         return Err(InputError::Truncated);
     }
 
-    let objects = kubernetes_manifests(text)?
-        .into_iter()
-        .flat_map(unwrap_list);
+    let mut notes = ExportNotes::from_comments(text);
+    let mut objects = Vec::new();
+    for document in kubernetes_manifests(text)? {
+        notes
+            .read_field(&document)
+            .map_err(|_| InputError::InvalidNotes)?;
+        objects.extend(unwrap_list(document));
+    }
+
     let mut manifests = Vec::new();
     let mut positions = BTreeMap::new();
     for (number, object) in (1..).zip(objects) {
@@ -85,7 +99,7 @@ pub(crate) fn parse(
     for name in overwrite {
         allow_overwrite(&mut manifests, name)?;
     }
-    Ok(manifests)
+    Ok(Input { manifests, notes })
 }
 
 fn unwrap_list(mut document: Value) -> Vec<Value> {

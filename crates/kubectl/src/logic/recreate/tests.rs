@@ -1,6 +1,6 @@
 //! `druid/tests/objects/` checks the writes against a real API server.
 
-use druid_objects::{EXPORT_END, EXPORT_START, to_yaml};
+use druid_objects::{EXPORT_END, EXPORT_START, ExportNotes, to_yaml};
 use druid_upgrade::problem::Diagnostic as _;
 use kube_core::Status;
 use serde_json::{Value, json};
@@ -25,7 +25,10 @@ fn owned(name: &str, owner: &str) -> Value {
 }
 
 fn manifest(object: &Value) -> Manifest {
-    parse(&to_yaml(object), None, &[]).unwrap().remove(0)
+    parse(&to_yaml(object), None, &[])
+        .unwrap()
+        .manifests
+        .remove(0)
 }
 
 /// Returns `CREATED/COMPLETED` for each stage.
@@ -38,7 +41,9 @@ fn stages(objects: &[Value]) -> Vec<String> {
         names.join(",")
     }
 
-    let manifests = parse(&json!(objects).to_string(), None, &[]).unwrap();
+    let manifests = parse(&json!(objects).to_string(), None, &[])
+        .unwrap()
+        .manifests;
     let stages = Plan::new(&manifests).stages();
     stages
         .iter()
@@ -67,7 +72,34 @@ fn documents_lists_and_json_sequences_are_equivalent() {
         format!("{secret}\n{secret}"),
         to_yaml(&json!({ "kind": "List", "items": [secret] })),
     ] {
-        assert_eq!(parse(&text, None, &[]), Ok(vec![manifest(&secret)]));
+        assert_eq!(
+            parse(&text, None, &[]).unwrap().manifests,
+            [manifest(&secret)]
+        );
+    }
+}
+
+#[test]
+fn notes_are_read_from_comments_from_a_list_and_from_a_single_object() {
+    let notes = ExportNotes {
+        is_incomplete: true,
+        cluster_uids: ["source".to_owned()].into(),
+    };
+    let secret = object("Secret", "a");
+    let field = json!({ "incomplete": true, "clusterUIDs": ["source"] });
+    let list = json!({ "kind": "List", "items": [secret], "druidExport": field });
+    let mut single = secret.clone();
+    notes.attach_to(&mut single);
+
+    for text in [
+        format!("{}{notes}", to_yaml(&secret)),
+        list.to_string(),
+        single.to_string(),
+        format!("{list}\n{secret}"),
+    ] {
+        let input = parse(&text, None, &[]).unwrap();
+        assert_eq!(input.notes, notes, "{text}");
+        assert_eq!(input.manifests, [manifest(&secret)]);
     }
 }
 
@@ -101,7 +133,7 @@ fn overwrite_accepts_the_type_names_of_kubectl() {
     deployment["apiVersion"] = json!("apps/v1");
     let input = json!([object("ConfigMap", "a"), deployment]).to_string();
     let overwritten = |name: &str| {
-        let manifests = parse(&input, None, &[name.to_owned()]).ok()?;
+        let manifests = parse(&input, None, &[name.to_owned()]).ok()?.manifests;
         manifests.iter().position(|manifest| manifest.may_overwrite)
     };
 
