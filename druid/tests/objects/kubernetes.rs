@@ -332,13 +332,24 @@ fn change_and_overwrite_object(fixture: &Fixture) {
 }
 
 fn assert_doubtful_exports_are_refused(fixture: &Fixture) {
+    let export = format!("druid objects store {KEYS} -n shop --export");
+    let source = fixture.get("namespace kube-system")["metadata"]["uid"].take();
     fixture.shell(&format!(
         "sed 's/source cluster: /&other-/' settings.yaml > other-cluster.yaml
-         druid objects store {KEYS} cm,secrets -n shop --export > incomplete.yaml || test $? = 2"
+         {export} cm settings -o json | sed 's/{source}/\"other\"/' > other-cluster.json
+         {export} cm,secrets > incomplete.yaml || test $? = 2
+         {export} cm,secrets -o json > incomplete.json || test $? = 2
+         kubectl replace --dry-run=server -f other-cluster.json -f incomplete.json"
     ));
 
-    for doubt in ["other-cluster", "incomplete"] {
-        let recreate = format!("{RECREATE} -f {doubt}.yaml");
+    for file in [
+        "other-cluster.yaml",
+        "other-cluster.json",
+        "incomplete.yaml",
+        "incomplete.json",
+    ] {
+        let (doubt, _) = file.split_once('.').unwrap();
+        let recreate = format!("{RECREATE} -f {file}");
         let refusal = fixture.shell(&format!("{recreate} 2>&1 || test $? = 1"));
         assert!(
             refusal.contains("nothing was created")

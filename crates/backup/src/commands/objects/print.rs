@@ -4,9 +4,9 @@
 use std::io::{self, BufWriter, Write as _};
 
 use druid_common::output::Stdout;
-use druid_objects::{EXPORT_END, EXPORT_START, ExportNotes, ObjectKey, to_yaml};
+use druid_objects::{EXPORT_END, EXPORT_START, ExportNotes, NOTES_FIELD, ObjectKey, to_yaml};
 use druid_util::lines::{Line, escape_json};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const HEADER: [&str; 5] = ["NAMESPACE", "TYPE", "NAME", "CREATED", "REVISION"];
 const TIME_WIDTH: usize = "2006-01-02T15:04:05Z".len();
@@ -19,7 +19,9 @@ pub(super) enum Layout {
     Table(Columns),
     Names,
     Json,
+    JsonExport,
     JsonList,
+    JsonListExport,
     Yaml,
     YamlList,
     YamlExport,
@@ -59,6 +61,8 @@ pub(super) struct Printer {
     out: BufWriter<Stdout>,
     layout: Layout,
     count: u64,
+    /// The object of [`Layout::JsonExport`], which waits for the notes.
+    held: Option<Value>,
 }
 
 impl Printer {
@@ -67,6 +71,7 @@ impl Printer {
             out: BufWriter::new(Stdout),
             layout,
             count: 0,
+            held: None,
         }
     }
 
@@ -98,7 +103,11 @@ impl Printer {
                 writeln!(out, "{}", Line::new(format!("{type_name}/{}", key.name)))
             }
             Layout::Json => writeln!(out, "{}", to_json(&object)),
-            Layout::JsonList => write!(out, "{}", to_json(&object)),
+            Layout::JsonExport => {
+                self.held = Some(object);
+                Ok(())
+            }
+            Layout::JsonList | Layout::JsonListExport => write!(out, "{}", to_json(&object)),
             Layout::Yaml | Layout::YamlExport => write!(out, "{}", to_yaml(&object)),
             Layout::YamlList => write!(out, "{}", to_yaml(&Value::Array(vec![object]))),
         }
@@ -107,8 +116,8 @@ impl Printer {
     fn print_header_or_separator(&mut self) -> io::Result<()> {
         match (self.layout, self.count) {
             (Layout::Table(columns), 0) => writeln!(self.out, "{}", columns.row(HEADER)),
-            (Layout::JsonList, 0) => writeln!(self.out, "{JSON_LIST}"),
-            (Layout::JsonList, _) => writeln!(self.out, ","),
+            (Layout::JsonList | Layout::JsonListExport, 0) => writeln!(self.out, "{JSON_LIST}"),
+            (Layout::JsonList | Layout::JsonListExport, _) => writeln!(self.out, ","),
             (Layout::YamlList, 0) => writeln!(self.out, "{YAML_LIST}"),
             (Layout::YamlExport, 0) => writeln!(self.out, "{EXPORT_START}"),
             (Layout::YamlExport, _) => writeln!(self.out, "---"),
@@ -118,10 +127,21 @@ impl Printer {
 
     /// Returns the number of objects.
     pub(super) fn finish(mut self, notes: &ExportNotes) -> u64 {
+        if let Some(object) = &mut self.held {
+            notes.attach_to(object);
+        }
+
         // `exit::after_output` reports a failure.
         let _ = match (self.layout, self.count) {
-            (Layout::JsonList, 0) => writeln!(self.out, "{JSON_LIST}]}}"),
+            (Layout::JsonExport, _) if let Some(object) = &self.held => {
+                writeln!(self.out, "{}", to_json(object))
+            }
+            (Layout::JsonList | Layout::JsonListExport, 0) => writeln!(self.out, "{JSON_LIST}]}}"),
             (Layout::JsonList, _) => writeln!(self.out, "\n]}}"),
+            (Layout::JsonListExport, _) => {
+                let notes = to_json(&json!(notes));
+                writeln!(self.out, "\n], \"{NOTES_FIELD}\": {notes}}}")
+            }
             (Layout::YamlList, 0) => writeln!(self.out, "{YAML_LIST} []"),
             (Layout::YamlExport, 1..) => writeln!(self.out, "{notes}{EXPORT_END}"),
             _ => Ok(()),

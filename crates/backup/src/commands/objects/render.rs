@@ -100,6 +100,8 @@ fn layout<'a>(request: &Request, objects: impl ExactSizeIterator<Item = ObjectKe
         Some(ObjectFormat::Name) => Layout::Names,
         Some(ObjectFormat::Yaml) if is_single => Layout::Yaml,
         Some(ObjectFormat::Yaml) => Layout::YamlList,
+        Some(ObjectFormat::Json) if args.export && is_single => Layout::JsonExport,
+        Some(ObjectFormat::Json) if args.export => Layout::JsonListExport,
         Some(ObjectFormat::Json) if is_single => Layout::Json,
         Some(ObjectFormat::Json) => Layout::JsonList,
     }
