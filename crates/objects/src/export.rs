@@ -15,8 +15,8 @@ use serde_json::Value;
 
 pub use self::manifest::ExportWarning;
 pub use self::markers::{EXPORT_END, EXPORT_START, ExportNotes, NOTES_FIELD, is_truncated};
-pub use self::omission::is_plain_default_account;
 use self::omission::{Omission, omission};
+pub use self::omission::{is_derived, is_plain_default_account};
 pub use self::ownership::Ownership;
 pub use self::versions::ServedVersions;
 use crate::decode::Decoded;

@@ -31,7 +31,7 @@ pub use deletion::{DeletionMark, PendingDeletions, deletion_mark};
 pub use encryption::{EncryptionConfigError, EncryptionKeys};
 pub use export::{
     EXPORT_END, EXPORT_START, Export, ExportNotes, ExportWarning, Exported, NOTES_FIELD, Ownership,
-    ServedVersions, is_plain_default_account, is_truncated,
+    ServedVersions, is_derived, is_plain_default_account, is_truncated,
 };
 pub use key::{ObjectKey, Prefixes};
 pub use labels::{LabelSelector, SelectorError};

@@ -40,6 +40,9 @@ pub enum Shortfall {
     /// Only a warning: an exported object was already gone when the deletion of its Namespace or CRD began.
     #[error("exported, but its deletion precedes that of its Namespace or CRD")]
     DeletedBeforeParent,
+    /// Only a warning: an object was deleted and then created again, so `--deleted-since` does not select it.
+    #[error("not selected, because an object with the same name exists again")]
+    ExistsAgain,
     /// Only a warning: the Namespace or CRD of an exported object exists again, so `--deleted-since` does not select it.
     #[error("exported, but without the Namespace or CRD and any other object that exists again")]
     ParentExistsAgain,
@@ -80,6 +83,7 @@ impl Diagnostic for Shortfall {
             Self::DeletionInProgress { .. } => "DeletionInProgress",
             Self::NoActiveVersion => "NoActiveVersion",
             Self::DeletedBeforeParent => "DeletedBeforeParent",
+            Self::ExistsAgain => "ExistsAgain",
             Self::ParentExistsAgain => "ParentExistsAgain",
             Self::ReleaseReinstalled => "ReleaseReinstalled",
         }
@@ -103,6 +107,7 @@ impl Diagnostic for Shortfall {
             Self::DeletionInProgress { last_active: None } => "retry when a delta snapshot has the end of the deletion".to_owned(),
             Self::NoActiveVersion => "review the objects, or query an older backup".to_owned(),
             Self::DeletedBeforeParent => "remove it from the export if it was deleted on purpose".to_owned(),
+            Self::ExistsAgain => "to get the deleted object, use --to-time instead of --deleted-since".to_owned(),
             Self::ParentExistsAgain => "to get their previous labels and content, export with --to-time instead of --deleted-since".to_owned(),
             Self::ReleaseReinstalled => "to get the earlier installation, export with --to-time instead of --deleted-since".to_owned(),
         }

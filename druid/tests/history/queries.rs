@@ -422,3 +422,44 @@ fn export_does_not_silently_merge_separate_deletions() {
     cluster.0.once("delta");
     cluster.assert_reports(&export, 0, "ParentExistsAgain");
 }
+
+#[test]
+fn recreated_objects_are_named_also_across_compactions() {
+    const POD: &str = "/registry/pods/shop/web-0";
+    let cluster = Cluster::start();
+    let create = |name: &str| cluster.put(&config_map(name), "ConfigMap", json!({}));
+    let owner = json!({ "apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": "u", "controller": true });
+    let pod = json!({ "metadata": { "ownerReferences": [owner] } });
+
+    for name in ["early", "late", "updated"] {
+        create(name);
+    }
+    cluster.delete(&config_map("early"));
+    create("early");
+    cluster.delete(SETTINGS);
+    cluster.compact();
+
+    create("settings");
+    cluster.put(POD, "Pod", pod.clone());
+    cluster.compact();
+
+    cluster.delete(&config_map("late"));
+    cluster.delete(POD);
+    cluster.put(POD, "Pod", pod);
+    for name in ["late", "new", "updated"] {
+        create(name);
+    }
+    cluster.0.once("delta");
+
+    let recreated = |since: &str| -> Vec<String> {
+        let warnings = stderr(&cluster.run(&format!("objects store -n shop {since}"), 0));
+        let lines = warnings
+            .lines()
+            .filter_map(|line| line.split_once(": warning: ExistsAgain"));
+        lines
+            .map(|(key, _)| key.rsplit('/').next().unwrap().to_owned())
+            .collect()
+    };
+    assert_eq!(recreated(EVER), ["early", "late", "settings"]);
+    assert_eq!(recreated("--deleted-since=now"), Vec::<String>::new());
+}

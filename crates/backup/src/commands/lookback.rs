@@ -1,8 +1,8 @@
 //! Finds deleted keys, and the version that each had before its deletion began.
 //!
 //! A state has only the changes since the compaction revision of its full snapshot, so earlier states are replayed one
-//! at a time, newest first. Only the keys that are gone or terminating are kept from them. Writes to other keys, such
-//! as the renewals of Leases, therefore need neither memory nor temporary space.
+//! at a time, newest first. Only the keys that are gone, terminating or new are kept from them. Writes to other keys,
+//! such as the renewals of Leases, therefore need neither memory nor temporary space.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -81,9 +81,11 @@ impl<'a> Lookback<'a> {
                 break;
             }
 
-            let Some(earlier) =
-                self.read_earlier(&|key| self.keyspace.needs_earlier_version(key))?
-            else {
+            let is_needed = |key: &[u8]| {
+                self.keyspace.needs_earlier_version(key)
+                    || self.keyspace.may_have_predecessor(key, start)
+            };
+            let Some(earlier) = self.read_earlier(&is_needed)? else {
                 self.gaps
                     .extend(self.ancestry().gap(start, compacted.next()));
                 break;

@@ -56,6 +56,10 @@ pub(crate) struct Keyspace {
 struct IndexEntry {
     lifecycle: Lifecycle,
     slot: Option<Slot>,
+    /// The revision that created the latest object with this key. Meaningless for a deleted key.
+    created: i64,
+    /// When the previous object with this key was deleted, if that is known.
+    predecessor_deleted: Option<Revision>,
 }
 
 impl IndexEntry {
@@ -63,6 +67,27 @@ impl IndexEntry {
         Self {
             lifecycle: Lifecycle::new(phase, revision),
             slot: None,
+            created: 0,
+            predecessor_deleted: None,
+        }
+    }
+
+    fn advance(&mut self, phase: Phase, revision: Revision) {
+        if !self.lifecycle.exists() {
+            self.predecessor_deleted = Some(self.lifecycle.revision);
+        }
+        self.lifecycle.advance(phase, revision);
+    }
+
+    /// Returns when the predecessor of an existing key was deleted, given the key's entry in an earlier state.
+    fn predecessor_deletion(&self, earlier: &Self) -> Option<Revision> {
+        if !earlier.lifecycle.exists() {
+            Some(earlier.lifecycle.revision)
+        } else if earlier.created == self.created {
+            earlier.predecessor_deleted
+        } else {
+            // The revision of a compacted deletion is unknown, but it precedes the creation.
+            Revision::new(self.created - 1)
         }
     }
 }
@@ -143,12 +168,35 @@ impl Keyspace {
             .is_none_or(Lifecycle::lacks_active_version)
     }
 
+    /// Returns whether an existing key was deleted after a revision, and then created again.
+    pub(crate) fn is_recreated_after(&self, key: &[u8], since: Revision) -> bool {
+        self.index.get(key).is_some_and(|entry| {
+            entry.lifecycle.exists() && entry.predecessor_deleted > Some(since)
+        })
+    }
+
+    /// Returns whether an earlier state can change the result of [`Self::is_recreated_after`].
+    pub(crate) fn may_have_predecessor(&self, key: &[u8], since: Revision) -> bool {
+        self.index.get(key).is_some_and(|entry| {
+            let is_new = entry.lifecycle.exists() && entry.created > since.get();
+            is_new && entry.predecessor_deleted.is_none()
+        })
+    }
+
     /// Adds what the compaction has removed, from a state before that compaction. The filter of that state must not
     /// have kept a key that the filter of this keyspace has rejected, because such a key would count as deleted.
     pub(crate) fn prepend(&mut self, earlier: &Self) -> io::Result<()> {
         let mut buffer = Vec::new();
 
-        for (key, before) in earlier.lifecycles() {
+        for (key, earlier_entry) in &earlier.index {
+            if let Some(entry) = self.index.get_mut(key)
+                && entry.lifecycle.exists()
+                && entry.predecessor_deleted.is_none()
+            {
+                entry.predecessor_deleted = entry.predecessor_deletion(earlier_entry);
+            }
+
+            let before = earlier_entry.lifecycle;
             let known = self.index.get(key).copied();
             // The revision of a compacted deletion is unknown, but the compaction revision is its upper bound.
             let mut entry = known.unwrap_or(IndexEntry::new(Phase::Deleted, self.compacted));
@@ -166,7 +214,7 @@ impl Keyspace {
             if let Some(record) = earlier.kept_version(key, &mut buffer)? {
                 entry.slot = Some(self.records.write(&record, entry.slot)?);
             }
-            self.index.insert(key.into(), entry);
+            self.index.insert(key.clone(), entry);
         }
 
         self.compacted = earlier.compacted;
@@ -200,8 +248,9 @@ impl RowVisitor for Indexer<'_> {
         let entry = self
             .index
             .entry(record.key.into())
-            .and_modify(|entry| entry.lifecycle.advance(phase, row.main()))
+            .and_modify(|entry| entry.advance(phase, row.main()))
             .or_insert(IndexEntry::new(phase, row.main()));
+        entry.created = record.create_revision;
 
         let keeps_value = match phase {
             Phase::Active => keep == Keep::Value,

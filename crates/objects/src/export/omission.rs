@@ -60,7 +60,8 @@ pub fn is_plain_default_account(object: &Value) -> bool {
             .all(|setting| object.pointer(setting).is_none())
 }
 
-fn is_derived(key: &ObjectKey<'_>, object: &Value) -> bool {
+/// Returns whether a controller recreates an object without any loss.
+pub fn is_derived(key: &ObjectKey<'_>, object: &Value) -> bool {
     if IRREPLACEABLE.contains(&key.resource) {
         return false;
     }

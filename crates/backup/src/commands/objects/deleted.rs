@@ -6,11 +6,12 @@ use druid_backup_core::point::{Cause, Point, Target};
 use druid_backup_core::restorable::Refusal;
 use druid_common::clock;
 use druid_etcd_format::Revision;
-use druid_objects::Shortfall;
+use druid_etcd_format::mvcc::KeyValue;
+use druid_objects::{ObjectKey, Shortfall, decode, is_derived};
 use jiff::Timestamp;
 
 use super::{COMMAND, Candidates, Error, Request};
-use crate::commands::decoding::Problems;
+use crate::commands::decoding::{Decoding, Problems};
 use crate::commands::key_reader::{KeyReadError, KeyReader};
 use crate::commands::lookback::{DeletionFilter, Lookback, replay_toward};
 use crate::commands::output;
@@ -127,7 +128,7 @@ fn report_end(listing: &Listing, end: Point) {
     }
 }
 
-/// Reports the objects whose deletion extends beyond the period.
+/// Reports the objects whose deletion extends beyond the period, and those that exist again.
 pub(super) fn report(
     request: &Request,
     candidates: &Candidates,
@@ -142,6 +143,14 @@ pub(super) fn report(
         let Some(object) = request.selection.select(key) else {
             continue;
         };
+        if candidates.keyspace.is_recreated_after(key, since)
+            && let Some(record) = candidates.keyspace.get(key, &mut buffer)?
+            && is_recreation_relevant(request, &object, &record)
+        {
+            // The user decides on each of these objects, so each is named.
+            problems.warn(key, &Shortfall::ExistsAgain);
+        }
+
         let Some(shortfall) = Shortfall::from_lifecycle(&object, lifecycle, since) else {
             continue;
         };
@@ -154,6 +163,19 @@ pub(super) fn report(
         }
     }
     Ok(())
+}
+
+/// Controllers keep recreating the objects that they derive, such as the pods of a StatefulSet.
+fn is_recreation_relevant(
+    request: &Request,
+    object: &ObjectKey<'_>,
+    record: &KeyValue<'_>,
+) -> bool {
+    let Decoding { keys, limit, .. } = &request.decoding;
+    let decoded = decode(record.key, record.value, keys, *limit);
+    let is_routine = decoded.is_ok_and(|decoded| is_derived(object, &decoded.object));
+
+    !is_routine && !request.is_excluded_by_labels(record)
 }
 
 fn warn(message: &str) {
