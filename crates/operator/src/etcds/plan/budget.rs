@@ -67,7 +67,50 @@ pub(crate) fn with_min_available(mut objects: Objects, pods: i32) -> Objects {
     if let Some(services) = objects.runtime.as_mut().and_then(|it| it.services.as_mut())
         && let Some(spec) = &mut services.disruption_budget.spec
     {
+        // A single member may be evicted while it is not ready, unless it shares its cluster and thus has a quorum to protect.
+        if spec.min_available == Some(IntOrString::Int(0)) && pods > 0 {
+            spec.unhealthy_pod_eviction_policy = None;
+        }
         spec.min_available = Some(IntOrString::Int(pods));
     }
     objects
+}
+
+#[cfg(test)]
+mod tests {
+    use druid_operator_core::images::ImageVector;
+    use druid_operator_core::render::{HostPaths, Release, RenderInputs, Settings, objects};
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn unready_single_member_is_protected_while_its_budget_requires_it() {
+        let etcd = json!({
+            "metadata": { "name": "m", "namespace": "n", "uid": "u" },
+            "spec": { "replicas": 1, "labels": {}, "etcd": {}, "backup": {} },
+        });
+        let spec = Spec::parse(&from_value(etcd).unwrap()).unwrap();
+        let images = ImageVector::default().images(Release::Base).unwrap();
+        let inputs = RenderInputs {
+            release: Release::Base,
+            images: &images,
+            live_images: &images,
+            settings: &Settings::default(),
+            host_paths: &HostPaths::default(),
+        };
+
+        for (required_pods, policy) in [(0, Some("AlwaysAllow")), (1, None)] {
+            let objects = with_min_available(objects(&spec, &inputs), required_pods);
+            let budget = objects
+                .runtime
+                .unwrap()
+                .services
+                .unwrap()
+                .disruption_budget
+                .spec
+                .unwrap();
+            assert_eq!(budget.unhealthy_pod_eviction_policy.as_deref(), policy);
+        }
+    }
 }
