@@ -225,7 +225,7 @@ fn a_store_is_copied_as_it_is_and_nothing_twice() {
     let text = stdout(&succeed(&mut copy(&from, &to, &[])));
     assert_eq!(
         text,
-        "Copied 2 objects, 4.8 kB; 0 already present, 0 skipped.\n"
+        "Copied 2 objects, 4.7 KiB; 0 already present, 0 skipped.\n"
     );
     assert!(objects(&to) == files(&from));
     let first = inodes(&to);

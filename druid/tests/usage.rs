@@ -155,7 +155,7 @@ fn rewritten_config_map_is_named_and_deltas_do_not_count_as_the_file() {
 
     let text = stdout(&run(&live, "usage store", 0));
     assert!(
-        text.contains(&format!("200.0 kB         10  {LOOPING}")),
+        text.contains(&format!("195.3 KiB         10  {LOOPING}")),
         "{text}"
     );
     assert!(!text.contains("zzz") && !text.contains('\x1b'), "{text}");

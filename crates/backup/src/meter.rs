@@ -186,9 +186,12 @@ mod tests {
         };
         assert_eq!(
             describe(500_000_000, Some(8_000_000_000)),
-            "copying: 500.0 MB of 8.0 GB, 50.0 MB/s, 2 min 30 s remaining"
+            "copying: 476.8 MiB of 7.4 GiB, 47.6 MiB/s, 2 min 30 s remaining"
         );
-        assert_eq!(describe(500_000_000, None), "copying: 500.0 MB, 50.0 MB/s");
+        assert_eq!(
+            describe(500_000_000, None),
+            "copying: 476.8 MiB, 47.6 MiB/s"
+        );
         assert_eq!(describe(0, Some(1000)), "copying: 0 B, 0 B/s");
     }
 }

@@ -1,5 +1,7 @@
 //! Human-readable formatting of counts, sizes and durations.
 
+pub use druid_util::quantity::format_bytes as bytes;
+
 /// Adds thousands separators: `12,345`.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
@@ -17,24 +19,6 @@ pub fn grouped(number: u64) -> String {
 pub fn counted(number: u64, what: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{} {what}{plural}", grouped(number))
-}
-
-/// Formats a size in the unit that leaves one to three digits before the decimal point.
-pub fn bytes(size: u64) -> String {
-    let mut unit = "B";
-    let mut tenths = size.saturating_mul(10);
-    for larger in ["kB", "MB", "GB", "TB"] {
-        if tenths < 10_000 {
-            break;
-        }
-        tenths /= 1000;
-        unit = larger;
-    }
-    if unit == "B" {
-        format!("{size} B")
-    } else {
-        format!("{}.{} {unit}", tenths / 10, tenths % 10)
-    }
 }
 
 /// Formats a duration: `41 ms`, `1.2 s`, `3 min 20 s`.
@@ -59,8 +43,8 @@ mod tests {
         assert_eq!(counted(1, "member"), "1 member");
         assert_eq!(counted(1200, "write"), "1,200 writes");
         assert_eq!(
-            [0, 999, 1000, 14_256_000, 8_000_000_000].map(bytes),
-            ["0 B", "999 B", "1.0 kB", "14.2 MB", "8.0 GB"]
+            [0, 1023, 1024, 14_256_000, 8 << 30].map(bytes),
+            ["0 B", "1023 B", "1.0 KiB", "13.5 MiB", "8.0 GiB"]
         );
         assert_eq!(
             [41, 1250, 119_999, 200_000].map(duration),

@@ -148,10 +148,10 @@ mod tests {
             Timestamp::from_second(100_000).unwrap(),
         );
         let expected = "\
-\x20   KIND   FROM   TO     SIZE         AGE  CODEC  STATE     TIMELINE  NAME
- *  full      0  101  14.2 MB     1 d 3 h  gzip   not read  1         Full-00000000-00000101-1000.gz
- *  delta   102  110    900 B     1 d 2 h  gzip   not read  1         Incr-00000102-00000110-4000.gz
-    delta   120  130        ?  2 h 46 min  gzip   not read  1         Incr-00000120-00000130-90000.gz
+\x20   KIND   FROM   TO      SIZE         AGE  CODEC  STATE     TIMELINE  NAME
+ *  full      0  101  13.5 MiB     1 d 3 h  gzip   not read  1         Full-00000000-00000101-1000.gz
+ *  delta   102  110     900 B     1 d 2 h  gzip   not read  1         Incr-00000102-00000110-4000.gz
+    delta   120  130         ?  2 h 46 min  gzip   not read  1         Incr-00000120-00000130-90000.gz
 
 Timeline 1 (current)
   [########################]  revisions 101 to 110, 1970-01-01T00:16:45Z to 1970-01-01T01:06:40Z

@@ -692,7 +692,7 @@ mod tests {
             "3.4.34",
             "leader",
             "healthy",
-            "14.2 MB",
+            "13.5 MiB",
             "not ready",
         ] {
             assert!(plain.contains(word), "{word} in {plain}");
