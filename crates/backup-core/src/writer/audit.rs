@@ -1,7 +1,8 @@
 //! Checks that a cluster is still the only writer of its timeline. The snapshotter audits periodically, and before
 //! every full snapshot and garbage collection.
 //!
-//! A former leader and the compaction Job also write to the timeline, so an unexpected snapshot is compared with etcd.
+//! A former leader and the compaction Job also write to the timeline, so an unexpected snapshot is compared with etcd. A
+//! snapshot is expected only by its exact name: a copy of the cluster can store a full snapshot of any revision.
 //!
 //! Backup stores have no common locking, so a second writer is detected, not prevented. The cluster that detects
 //! the other starts a timeline with the reason `SecondWriter`. That record makes the other cluster leave too, so that
@@ -15,7 +16,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::locate::{Cluster, Evidence, Probe, may_return_to_v2};
 use crate::history::History;
 use crate::listing::Listing;
-use crate::names::{Kind, Name};
+use crate::names::Name;
 use crate::origin::Origin;
 
 const MIN_PERIOD: SignedDuration = SignedDuration::from_secs(3);
@@ -44,8 +45,6 @@ pub struct Audit {
     located_at: Option<Revision>,
     /// The snapshots that this writer has announced, or has accepted from an earlier listing.
     known: BTreeSet<Name>,
-    /// The revisions at which this cluster or the compaction Job may store a full snapshot.
-    boundaries: BTreeSet<Revision>,
     /// Distinguishes a timeline that has lost all snapshots from a new one.
     had_snapshots: bool,
     /// When the verdict was last [`Verdict::Claim`].
@@ -82,15 +81,9 @@ impl Audit {
         audit
     }
 
-    /// Announces a snapshot before its upload, because a concurrent audit can list it before the upload returns.
+    /// Announces a snapshot of this writer. An audit that lists the snapshot before that downloads and compares it.
     pub fn expect(&mut self, name: &Name) {
-        self.boundaries.insert(name.last());
         self.known.insert(name.clone());
-    }
-
-    /// Announces a full snapshot whose timestamp is not yet known.
-    pub fn expect_full(&mut self, last: Revision) {
-        self.boundaries.insert(last);
     }
 
     /// Audits a listing in which the own timeline is selected.
@@ -202,10 +195,7 @@ impl Audit {
     }
 
     pub(super) fn is_expected(&self, name: &Name) -> bool {
-        match name.kind() {
-            Kind::Full => self.boundaries.contains(&name.last()),
-            Kind::Delta { .. } => self.known.contains(name),
-        }
+        self.known.contains(name)
     }
 
     /// Expects the listed snapshots from now on, and drops those that garbage collection has deleted.
@@ -214,8 +204,6 @@ impl Audit {
         if let Some(newest_full) = listing.bases().next() {
             let base_revision = newest_full.key.name.last();
             self.known.retain(|name| name.last() >= base_revision);
-            self.boundaries
-                .retain(|revision| *revision >= base_revision);
         }
 
         for snapshot in listing.snapshots() {

@@ -237,6 +237,50 @@ fn cluster_leaves_a_disputed_timeline_without_a_comparison_or_an_audit() {
     }
 }
 
+/// Returns a store in which a copy of cluster 0 has taken a full snapshot, and a delta of cluster 0 ends at that revision.
+fn foreign_full_at_delta_boundary() -> World {
+    let mut world = backed_up();
+    world.clusters.push(world.clusters[0].clone());
+    world.write(1, 1);
+    world.full_without_delta(1);
+
+    for _ in 0..2 {
+        world.write(0, 1);
+        world.back_up(0);
+    }
+    world
+}
+
+#[test]
+fn foreign_full_snapshot_at_the_end_of_an_own_delta_is_a_second_writer() {
+    for restarts_before_audit in [false, true] {
+        let mut world = foreign_full_at_delta_boundary();
+        let stored = world.stored();
+        if restarts_before_audit {
+            world.restart(0);
+        }
+
+        world.collect(0);
+
+        let standing = world.standing(0);
+        assert_eq!(standing.reason, Reason::SecondWriter);
+        assert_eq!(world.restored(standing.timeline), world.clusters[0].writes);
+        assert_eq!(world.stored(), stored);
+    }
+}
+
+#[test]
+fn full_snapshot_of_another_process_of_the_cluster_is_no_second_writer() {
+    let mut world = backed_up();
+    world.clusters.push(world.clusters[0].clone());
+    world.full_without_delta(1);
+
+    world.audit(0);
+
+    let standing = world.standing(0);
+    assert_eq!((standing.timeline, standing.conflict), (FIRST, None));
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Op {
     Write(usize),

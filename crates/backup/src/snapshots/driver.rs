@@ -594,14 +594,14 @@ impl Driver {
             };
             let pass_on = async {
                 while let Some(event) = message.recv().await {
-                    if let Event::FullNamed { named } = event {
-                        own.audit().expect_full(named);
-                    }
                     let _ = completions.send((task_id, Completion::Event(event))).await;
                 }
             };
             let take = async {
                 let taken = full::take(&request, &client, &store, &sender, cancelled).await;
+                if let Ok(Some(object)) = &taken {
+                    own.audit().expect(&object.key.name);
+                }
                 drop(sender);
                 taken
             };

@@ -180,22 +180,28 @@ fn is_superseded_and_predates_record(listing: &Listing, delta: &Object) -> bool 
 }
 
 /// Returns the newest full snapshot if another cluster may have stored it. That is the case if another cluster has started
-/// the timeline, or if a delta spans the snapshot's revision, at which a single writer would have ended the delta.
+/// the timeline, or if the writer of a delta was unaware of that snapshot.
 fn suspect_base<'a>(listing: &'a Listing, cluster: &Cluster) -> Option<&'a Object> {
-    let (base, later_deltas) = listing.tail();
-    let base = base?;
+    let base = listing.bases().next()?;
 
     let timeline = listing.timeline();
     let has_other_author = timeline.has_other_writer(cluster.writer())
         || timeline
             .cluster()
             .is_some_and(|id| id != cluster.author.cluster);
-    let is_spanned = later_deltas
+    let is_ignored_by_delta = listing
+        .snapshots()
         .iter()
-        .any(|delta| match delta.key.name.kind() {
-            Kind::Delta { start } => start <= base.key.name.last(),
-            Kind::Full => false,
-        });
+        .any(|snapshot| ignores_full_snapshot(snapshot, base));
 
-    (has_other_author || is_spanned).then_some(base)
+    (has_other_author || is_ignored_by_delta).then_some(base)
+}
+
+/// A writer that knows of a full snapshot ends its delta at that revision, and dates the delta before the full snapshot.
+fn ignores_full_snapshot(delta: &Object, full: &Object) -> bool {
+    if !delta.is_delta_with(full.last_revision()) {
+        return false;
+    }
+
+    delta.last_revision() > full.last_revision() || delta.named_time() > full.named_time()
 }

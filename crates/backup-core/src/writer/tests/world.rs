@@ -353,6 +353,13 @@ impl World {
         self.store(who, layout, None);
     }
 
+    /// Takes a full snapshot like `druid snapshot --once full`.
+    pub(super) fn full_without_delta(&mut self, who: usize) {
+        self.audit(who);
+        let layout = self.snapshotter(who).timeline.layout();
+        self.store(who, layout, None);
+    }
+
     pub(super) fn collect(&mut self, who: usize) {
         self.audit(who);
         let listing = self.listing().on(self.standing(who).timeline);
