@@ -1,10 +1,12 @@
-//! Decides whether a snapshot compaction may add a full snapshot to a timeline.
+//! Decides whether a snapshot compaction may add a full snapshot to a timeline, and how that snapshot is dated.
 //!
 //! A new snapshot makes its timeline count as active. On an abandoned timeline, that would look like a second writer.
 
 use jiff::Timestamp;
 use thiserror::Error;
 
+use crate::listing::{Chain, Listing, time_of_next_full};
+use crate::names::UnixSeconds;
 use crate::timeline::{FIRST_SNAPSHOT_TIMEOUT, Timeline, TimelineId, Timelines};
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -57,4 +59,29 @@ pub fn admit(
         }),
         None => Ok(()),
     }
+}
+
+/// Returns the date for the snapshot that merges `chain`.
+///
+/// A date claims that the snapshot's revision was still current at that time. A compaction does not query etcd, which may have
+/// later revisions that no backup has, so its snapshot only just follows the others. It follows all of them, and not only its
+/// chain, because a later date on a lower revision suggests a second history.
+///
+/// A full snapshot that is taken during the replay thereby stays the newest. It may have other users and roles.
+pub fn date(listing: &Listing, chain: &Chain, now: UnixSeconds) -> UnixSeconds {
+    // After a garbage collection during the replay, the chain has snapshots that the listing lacks.
+    let deltas = chain.deltas.iter().map(|delta| &delta.object);
+    let snapshots = listing
+        .snapshots()
+        .iter()
+        .chain([&chain.base])
+        .chain(deltas);
+    let latest = snapshots
+        .map(|snapshot| snapshot.named_time().max(listing.date(snapshot)))
+        .max()
+        .and_then(UnixSeconds::of);
+    let date = latest.map_or(now, |latest| latest.next().min(now));
+
+    let newest_full = listing.bases().next().map(|full| &full.key.name);
+    time_of_next_full(newest_full, chain.to, date)
 }

@@ -209,9 +209,9 @@ impl<'a> TimeSearch<'a> {
         };
         let snapshots = self.listing.snapshots();
 
-        // This is no proof: a snapshot compaction also gives an old revision a new date, even if etcd had later revisions
-        // by then. The store is the same whether or not etcd was idle until the compaction, and the restore of an idle
-        // cluster must not be refused, so `TimeWarning` reports the doubt.
+        // This is no proof: the snapshot compaction of etcd-backup-restore or of an earlier druid gives an old revision a
+        // new date, even if etcd had later revisions by then. Its result looks like the full snapshot of an idle cluster,
+        // whose restore must not be refused, so `TimeWarning` reports the doubt.
         let appears_still_current = snapshots.iter().any(|snapshot| {
             snapshot.last_revision() == reached
                 && self.listing.date(snapshot).as_second() >= self.target.as_second()

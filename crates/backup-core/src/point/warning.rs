@@ -92,7 +92,7 @@ impl TimeWarning {
             return Some(Self::NoTimestamps { last: restored });
         }
 
-        // A later full snapshot of the same revision proves no idle period: a snapshot compaction may have written it.
+        // A later full snapshot of the same revision proves no idle period: etcd-backup-restore may have compacted it.
         let end = boundary.earliest_date_among(boundary.snapshots())?;
         (end < target).then_some(Self::Lag { end, target })
     }
@@ -139,7 +139,7 @@ impl<'a> Boundary<'a> {
             .is_some()
     }
 
-    /// Returns whether a snapshot of lower revisions has a later date than `before`. A snapshot compaction gives an old
+    /// Returns whether a snapshot of lower revisions has a later date than `before`. A snapshot compaction can give an old
     /// revision a new date, so a full snapshot cannot contradict a delta.
     fn date_steps_back(&self) -> bool {
         self.snapshots()

@@ -2,7 +2,7 @@
 
 use druid_backup_core::codec::Codec;
 use druid_backup_core::compaction::{self, NotAdmitted};
-use druid_backup_core::listing::{Object, time_of_next_full};
+use druid_backup_core::listing::Object;
 use druid_backup_core::names::{Key, Name, UnixSeconds};
 use druid_backup_core::replay::Plan;
 use druid_common::clock;
@@ -61,7 +61,7 @@ pub fn compact(
     let (runtime, location, timeline) =
         (source.runtime, source.location, source.listing.timeline());
     compaction::admit(source.listing.timelines(), timeline.id, writer, now)?;
-    let created = UnixSeconds::of(now).ok_or(CompactError::Unnameable(now))?;
+    let started = UnixSeconds::of(now).ok_or(CompactError::Unnameable(now))?;
     let disk = RestoreError::in_directory(source.spool);
     let file = tempfile::tempfile_in(source.spool).map_err(disk)?;
     let replayed = database::replay(
@@ -87,15 +87,11 @@ pub fn compact(
     }
     let (file, revision) = (FileAt::new(file).map_err(disk)?, replayed.report.revision);
     verify_database(&file, revision, progress).map_err(CompactError::ReadBack)?;
-    // A full snapshot that was taken during the replay must stay the newest, because it may have other users and roles.
-    let previous = source.listing.bases().map(|it| &it.key.name).next();
+
+    let date = compaction::date(source.listing, &replayed.chain, started);
     let is_final = replayed.chain.base.key.name.is_final();
-    let name = Name::full(
-        revision,
-        time_of_next_full(previous, revision, created),
-        Codec::Gzip,
-        is_final,
-    );
+    let name = Name::full(revision, date, Codec::Gzip, is_final);
+
     // A date after the admission would make the snapshot pass for that of a second writer.
     let ahead = name.created().time().duration_since(clock::now());
     std::thread::sleep(
@@ -107,9 +103,11 @@ pub fn compact(
     let listing = runtime.block_on(location.listing())?.on(timeline.id);
     compaction::admit(listing.timelines(), timeline.id, writer, now)?;
     runtime.block_on(require_keys(location.store.as_ref(), &listing))?;
-    let is_taken =
-        |it: &&Object| (it.key.name.last(), it.key.name.created()) == (revision, name.created());
-    if let Some(object) = listing.bases().find(is_taken).cloned() {
+
+    // No restore would use the result if the same revision was stored during the replay.
+    let supersedes_result =
+        |full: &&Object| full.key.name.last() == revision && full.key.name.created() >= date;
+    if let Some(object) = listing.bases().find(supersedes_result).cloned() {
         return Ok(Compacted { replayed, object });
     }
     let object = upload::store(runtime, location, timeline, name, &file, progress)?;

@@ -285,8 +285,38 @@ fn gap_with_compactions_at(seconds: &[i64]) -> Fixture {
 }
 
 #[test]
-fn time_in_a_gap_before_a_snapshot_compaction_is_restored_with_a_warning() {
-    let fixture = gap_with_compactions_at(&[700]);
+fn time_in_a_gap_is_refused_although_snapshot_compactions_ran_in_the_gap() {
+    let gap = Cause::Gap {
+        after: revision(40),
+    };
+
+    for compactions in [&[][..], &[700], &[700, 800]] {
+        let fixture = gap_with_compactions_at(compactions);
+
+        assert_eq!(unreachable(&fixture, at_time(600)).0, gap);
+    }
+}
+
+#[test]
+fn time_in_an_idle_period_with_a_snapshot_compaction_is_restored() {
+    let (fixture, _) = chain();
+    fixture.source(&fixture.listing(), Target::Latest, |source| {
+        compact(&source, None, second(700), &Unobserved).unwrap()
+    });
+    assert_eq!(reached(&fixture, at_time(600)), 40);
+
+    let after_idle_period = History::puts(50).stamped(41, 50, |_, _| 900);
+    fixture.put("Incr-00000041-00000050-900", &after_idle_period);
+    let replayed = fixture.restore_to(at_time(600)).unwrap().replayed;
+
+    assert_eq!(replayed.point.revision, revision(40));
+    assert_eq!(replayed.time_warning, None);
+}
+
+#[test]
+fn time_in_a_gap_before_a_full_snapshot_of_its_start_is_restored_with_a_warning() {
+    let fixture = gap_with_compactions_at(&[]);
+    fixture.full(&History::puts(40), 40, 700);
     let last = revision(40);
 
     let replayed = fixture.restore_to(at_time(600)).unwrap().replayed;
