@@ -41,7 +41,7 @@
 //! <prefix>/timelines/<id>.json                   owns the snapshots in timelines/<id>/
 //! ```
 //!
-//! A timeline uses `v2/` only if its revisions are above all others there, as after a revision bump. Revisions in `v2/`
+//! A timeline uses `v2/` only if its revisions are above all earlier ones there, as after a revision bump. Revisions in `v2/`
 //! therefore stay unique, and etcd-backup-restore, which ignores `timelines/`, restores the newest timeline of `v2/`.
 //! Snapshots that no record claims belong to [`TimelineId::INITIAL`].
 //!
@@ -122,7 +122,8 @@ pub struct Record {
     pub cluster: Option<String>,
     /// `<namespace>/<Etcd name>`, which unlike the cluster ID survives a restore.
     pub writer: Option<String>,
-    /// The newest snapshot of every other timeline at creation. A later snapshot there reveals a second writer.
+    /// The newest snapshot of every other timeline at creation. A later snapshot there reveals a second writer. The
+    /// highest snapshot of `v2/` is included even if garbage collection has deleted it.
     #[serde(default)]
     pub others: BTreeMap<TimelineId, String>,
     /// The restore that created the cluster's database.
@@ -131,6 +132,15 @@ pub struct Record {
     /// The restore task that started the timeline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<TaskFingerprint>,
+}
+
+impl Record {
+    /// Returns the entries of [`Self::others`] that are valid names.
+    pub(crate) fn ends_of_others(&self) -> impl Iterator<Item = (TimelineId, Name)> {
+        self.others
+            .iter()
+            .filter_map(|(id, name)| Some((*id, Name::parse(name).ok()?)))
+    }
 }
 
 /// Why a timeline was started.

@@ -271,20 +271,33 @@ fn record_of_another_cluster_is_a_conflict_and_a_corrupt_record_is_repaired() {
     assert!(destination.plan(&source).is_empty());
 }
 
-#[test]
-fn new_timeline_never_claims_abandoned_snapshots_at_the_destination() {
-    let events = [
-        Event::Restore,
-        Event::Diverge,
-        Event::Copy,
-        Event::Collect,
-        Event::Restore,
-    ];
-    let state = events
+/// Returns a source that has collected an abandoned timeline, which the destination still has.
+fn abandoned_only_at_destination() -> ModelState {
+    let events = [Event::Restore, Event::Diverge, Event::Copy, Event::Collect];
+    events
         .into_iter()
         .fold(ModelState::copied(), |state, event| {
             state.after(0, event, None).unwrap()
-        });
+        })
+}
+
+#[test]
+fn copies_continue_after_a_restore_that_follows_a_collected_timeline() {
+    let restored = abandoned_only_at_destination().after(0, Event::Restore, None);
+    let copied = restored.unwrap().after(0, Event::Copy, None).unwrap();
+
+    let [source, destination] = copied.stores;
+    assert_eq!(destination.restores(), source.restores());
+}
+
+#[test]
+fn new_timeline_never_claims_abandoned_snapshots_at_the_destination() {
+    // The restore reuses revisions only if no record names them.
+    let mut state = abandoned_only_at_destination();
+    let record = state.stores[0].records[0].record.as_mut().unwrap();
+    record.others.clear();
+    let state = state.after(0, Event::Restore, None).unwrap();
+
     state
         .after(0, Event::Copy, Some(Omitted::StaleCheck))
         .unwrap_err();

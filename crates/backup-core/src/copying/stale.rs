@@ -1,7 +1,8 @@
 //! Recognizes old snapshots at the destination that a copied record would assign to the wrong timeline.
 //!
-//! After the source has deleted an abandoned timeline, a new timeline can reuse its revisions in `v2/`. A destination
-//! that still has the abandoned snapshots would then restore them as the latest state of the new timeline.
+//! A new timeline can own revisions in `v2/` whose snapshots the source has deleted: those of a failed restore, or any
+//! if an earlier version of druid has started it. A destination that still has these snapshots would then restore them as the
+//! latest state of the new timeline.
 
 use thiserror::Error;
 

@@ -131,6 +131,37 @@ impl Timelines {
             .max_by_key(|timeline| timeline.last())
     }
 
+    /// Returns the timeline that has reached the highest revision in `v2/`, and its last snapshot.
+    ///
+    /// Garbage collection may have deleted that snapshot, but a copy of the store can still have it, so its revisions are
+    /// never free again. The records of the later timelines still name it.
+    pub(crate) fn end_of_v2(&self) -> Option<(TimelineId, Name)> {
+        let highest = self.highest_shared();
+        let listed = highest.and_then(|timeline| {
+            let extent = timeline.extent.as_ref()?;
+            Some((timeline.id, extent.newest.clone()))
+        });
+
+        let later_records = self
+            .all
+            .iter()
+            .filter(|timeline| highest.is_none_or(|highest| timeline.id > highest.id))
+            .filter_map(|timeline| timeline.record.as_ref());
+        let recorded = later_records
+            .flat_map(Record::ends_of_others)
+            .filter(|(id, end)| self.may_have_run_in_v2(*id, end));
+
+        recorded.chain(listed).max_by_key(|(_, end)| end.last())
+    }
+
+    /// Returns whether a cluster may have stored `end` in `v2/`. The snapshot of a failed restore does not count, because the
+    /// cluster that continued would never reach its revision.
+    fn may_have_run_in_v2(&self, id: TimelineId, end: &Name) -> bool {
+        self.get(id).is_none_or(|timeline| {
+            timeline.placement != Placement::Separate && timeline.bumped_to() != Some(end.last())
+        })
+    }
+
     /// Returns a timeline, then its parent, and so on.
     pub fn lineage(&self, id: TimelineId) -> impl Iterator<Item = &Timeline> {
         std::iter::successors(self.get(id), |child| {
@@ -163,6 +194,9 @@ impl Timelines {
     /// revision known from any other source.
     pub fn bumped_revision(&self, seen: Revision) -> Revision {
         let mut highest = self.highest.max(seen);
+        if let Some((_, end)) = self.end_of_v2() {
+            highest = highest.max(end.last());
+        }
 
         // A record reserves its revisions before its first snapshot exists.
         for timeline in &self.all {
@@ -184,7 +218,11 @@ impl Timelines {
         placement: Placement,
         author: &Author,
     ) -> Timeline {
+        // The record that names a collected end of `v2/` is collected in turn, so each new record repeats that end.
         let mut others = BTreeMap::new();
+        if let Some((id, end)) = self.end_of_v2() {
+            others.insert(id, end.to_string());
+        }
         for timeline in &self.all {
             if let Some(extent) = &timeline.extent {
                 others.insert(timeline.id, extent.newest.to_string());

@@ -97,17 +97,20 @@ fn conflict(timelines: &Timelines, own: TimelineId) -> Option<Conflict> {
     }
 
     // etcd-backup-restore restores the highest revision in `v2/`, even if its timeline is inactive.
-    let Some(highest) = timelines.highest_shared() else {
-        return behind_unfinished_restore(timelines, own);
-    };
-    if highest.id == own {
+    let highest = timelines.highest_shared();
+    if highest.is_some_and(|highest| highest.id == own) {
         return None;
     }
+
+    // After garbage collection has emptied `v2/`, etcd-backup-restore finds no backup at all.
+    let Some((other, end)) = timelines.end_of_v2() else {
+        return behind_unfinished_restore(timelines, own);
+    };
     Some(Conflict::BehindStore {
         own,
-        other: highest.id,
-        revision: highest.last()?,
-        is_failed_restore: timelines.is_failed_restore(highest),
+        other,
+        revision: end.last(),
+        is_failed_restore: highest.is_some_and(|highest| timelines.is_failed_restore(highest)),
     })
 }
 

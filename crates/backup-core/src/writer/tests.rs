@@ -109,6 +109,78 @@ fn abandoned_timeline_is_kept_for_the_retention_period() {
     assert_eq!(obsolete_records(&world.listing()).count(), 1);
 }
 
+/// Sets cluster 0 back, and lets garbage collection delete the abandoned timeline and its record.
+fn set_back_and_outlast_retention(world: &mut World, count: usize) {
+    world.set_back(0, count);
+    world.write(0, 1);
+    world.full(0);
+
+    world.now += ABANDONED_RETENTION * 2;
+    world.full(0);
+    world.collect(0);
+
+    let listing = world.listing();
+    let obsolete: Vec<TimelineId> = obsolete_records(&listing).map(|it| it.id).collect();
+    world.records.retain(|it| !obsolete.contains(&it.id));
+}
+
+#[test]
+fn cluster_stays_out_of_v2_until_it_has_passed_a_collected_timeline() {
+    let mut world = backed_up();
+
+    // The second round also deletes the record that was written while the first timeline existed.
+    for _ in 0..2 {
+        set_back_and_outlast_retention(&mut world, 5);
+        world.audit(0);
+
+        assert_eq!(world.listing().timelines().highest_shared(), None);
+        let conflict = world.standing(0).conflict;
+        assert!(
+            matches!(conflict, Some(Conflict::BehindStore { revision, .. }) if revision == r(21)),
+            "{conflict:?}"
+        );
+    }
+
+    world.write(0, 10);
+    world.audit(0);
+
+    let first = r(22);
+    let listing = world.listing();
+    assert_eq!(listing.timeline().placement, Placement::Shared { first });
+    assert_eq!(world.standing(0).conflict, None);
+}
+
+#[test]
+fn restore_bumps_above_a_collected_timeline() {
+    let mut world = backed_up();
+    set_back_and_outlast_retention(&mut world, 5);
+
+    world.restore(0, world.standing(0).timeline, 0);
+
+    let bumped_to = world.listing().timeline().bumped_to();
+    assert_eq!(bumped_to, Some(r(21 + REVISION_BUMP)));
+}
+
+#[test]
+fn collected_snapshot_of_a_failed_restore_keeps_no_cluster_out_of_v2() {
+    let mut world = backed_up();
+    let continued = world.clusters[0].clone();
+    world.restore(0, FIRST, 2);
+    world.clusters[0] = continued;
+    world.write(0, 1);
+    world.back_up(0);
+
+    world.set_back(0, 3);
+    world.write(0, 10);
+    world.back_up(0);
+    world.now += FAILED_RESTORE_GRACE * 2;
+    world.collect(0);
+    world.audit(0);
+
+    assert_eq!(world.standing(0).conflict, None);
+    assert_eq!(world.restored_by_upstream(), world.clusters[0].writes);
+}
+
 #[test]
 fn restore_window_keeps_the_preceding_base_across_a_lossless_restore() {
     let mut world = backed_up();

@@ -71,9 +71,9 @@ fn first_free_revision_in_v2(
         return None;
     }
 
-    let first_free = highest
-        .and_then(Timeline::last)
-        .map_or(Revision::FIRST, Revision::next);
+    let first_free = timelines
+        .end_of_v2()
+        .map_or(Revision::FIRST, |(_, end)| end.last().next());
     if would_own_restore_in_progress(timelines, first_free, cluster) {
         return None;
     }
@@ -90,6 +90,15 @@ fn would_own_restore_in_progress(
     timelines
         .recorded()
         .filter(|timeline| timeline.is_restore_in_progress(cluster.author.now))
+        .filter(|timeline| !has_had_snapshots(timelines, timeline))
         .filter_map(Timeline::bumped_to)
         .any(|reserved| first <= reserved)
+}
+
+/// Once the snapshot of a failed restore is deleted, only a later record shows that its upload has ended.
+fn has_had_snapshots(timelines: &Timelines, timeline: &Timeline) -> bool {
+    timelines
+        .recorded()
+        .filter_map(|later| later.record.as_ref())
+        .any(|record| record.others.contains_key(&timeline.id))
 }
