@@ -56,7 +56,9 @@ fn describe_behind_store(
     if is_failed_restore {
         return format!(
             "a failed restore has left a snapshot of revision {revision} on timeline {other}, which etcd-backup-restore \
-             would restore; this cluster is backed up on timeline {own}; wait until garbage collection deletes that snapshot"
+             would restore; this cluster is backed up on timeline {own}; garbage collection deletes that snapshot, but if it \
+             is disabled or you cannot wait, delete v2/Full-00000000-{revision}-* from the backup store, or run kubectl druid \
+             restore NAME --timeline {own}"
         );
     }
     format!(

@@ -597,6 +597,35 @@ fn failed_restores_do_not_compete_with_the_cluster_that_continued() {
     }
 }
 
+/// Checks that the report of a failed restore has the `advice`, and that following it ends the report.
+fn assert_remedy_for_failed_restore(advice: &str, follow: impl FnOnce(&mut World)) {
+    let mut world = backed_up();
+    let continued = world.clusters[0].clone();
+    world.restore(0, FIRST, 2);
+    world.clusters[0] = continued;
+    world.write(0, 1);
+    world.back_up(0);
+    let message = world.standing(0).conflict.unwrap().to_string();
+    assert!(message.contains(advice), "{message}");
+
+    follow(&mut world);
+    world.full(0);
+
+    assert_eq!(world.standing(0).conflict, None);
+    assert_eq!(world.restored_by_upstream(), world.clusters[0].writes);
+}
+
+#[test]
+fn each_remedy_for_a_failed_restore_works_without_garbage_collection() {
+    assert_remedy_for_failed_restore("delete v2/Full-00000000-1000000021-*", |world| {
+        let bumped_to = r(21 + REVISION_BUMP);
+        world.objects.retain(|key, _| key.name.last() != bumped_to);
+    });
+    assert_remedy_for_failed_restore("druid restore NAME --timeline 1", |world| {
+        world.restore(0, FIRST, 0);
+    });
+}
+
 #[test]
 fn a_slow_clock_does_not_hide_the_writes_after_a_failed_restore() {
     let keys = [
