@@ -19,8 +19,8 @@ pub enum ForkRefusal {
     )]
     InUse { object: Box<Key> },
     #[error(
-        "another restore started a timeline in the backup store during this restore: check that only one cluster uses \
-         the prefix, and retry"
+        "another restore or cluster started a timeline in the backup store during this restore: check that only one \
+         cluster uses the prefix, and retry"
     )]
     Overtaken,
 }
@@ -69,6 +69,24 @@ pub fn require_headroom(destination: &Listing, bumped: Revision) -> Result<(), F
     let used_up = required_now.get() - bumped.get();
 
     if used_up < REVISION_BUMP / 2 {
+        Ok(())
+    } else {
+        Err(ForkRefusal::Overtaken)
+    }
+}
+
+/// Fails if the uploaded `snapshot` of a restore does not belong to its `new` timeline. A record reserves its revisions only for
+/// a limited time, after which a running cluster can start a timeline that owns them.
+/// The snapshot would supersede the backups of that cluster.
+pub fn require_own_snapshot(
+    destination: Listing,
+    new: &Timeline,
+    snapshot: &Key,
+) -> Result<(), ForkRefusal> {
+    // A store with eventual consistency may not list the record yet.
+    let destination = destination.with_timelines([new.clone()]);
+
+    if destination.timelines().owner(snapshot) == new.id {
         Ok(())
     } else {
         Err(ForkRefusal::Overtaken)

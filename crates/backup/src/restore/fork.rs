@@ -8,16 +8,16 @@
 //! 3. Upload the restored database as the timeline's first full snapshot.
 //! 4. The caller swaps in the new data directory, which moves the existing one aside.
 //!
-//! No step deletes an earlier snapshot. Step 3 deletes only its own upload, if that fails verification. After a crash at
-//! any step, the restore can be repeated; it then bumps further. If the old cluster continues after step 3 instead, the
-//! new timeline counts as a failed restore, and later restores ignore it.
+//! No step deletes an earlier snapshot. Step 3 deletes only its own upload, if that fails verification or another timeline
+//! owns it. After a crash at any step, the restore can be repeated; it then bumps further. If the old cluster continues after step 3
+//! instead, the new timeline counts as a failed restore, and later restores ignore it.
 //!
 //! The exception is a store without records, whose credentials may not allow writing one. A restore of its latest state
 //! abandons no write, so it continues without a new timeline, and if the upload is denied too, without a snapshot.
 
 use druid_backup_core::codec::Codec;
-use druid_backup_core::listing::Listing;
-use druid_backup_core::names::{Name, UnixSeconds};
+use druid_backup_core::listing::{Listing, Object};
+use druid_backup_core::names::{Key, Name, UnixSeconds};
 use druid_backup_core::point::fork::{self, ForkRefusal};
 use druid_backup_core::raft_index::highest_start;
 use druid_backup_core::replay::{Bump, Plan};
@@ -222,7 +222,8 @@ impl FirstBackup<'_> {
         let runtime = self.source.runtime;
         match runtime.block_on(write_record(location, &timeline)) {
             Ok(()) => {
-                self.upload(location, &timeline, name)?;
+                let snapshot = self.upload(location, &timeline, name)?;
+                self.withdraw_if_claimed(location, &timeline, &snapshot.key)?;
                 Ok(timeline.id)
             }
             Err(refusal) if is_denied(&refusal) && fork::needs_no_record(&listing, &timeline) => {
@@ -270,7 +271,7 @@ impl FirstBackup<'_> {
         location: &Location,
         timeline: &Timeline,
         name: Name,
-    ) -> Result<(), UploadError> {
+    ) -> Result<Object, UploadError> {
         upload::store(
             self.source.runtime,
             location,
@@ -278,7 +279,32 @@ impl FirstBackup<'_> {
             name,
             self.database,
             self.progress,
-        )?;
+        )
+    }
+
+    /// Deletes the uploaded snapshot and fails if a timeline that started during the upload owns that snapshot.
+    fn withdraw_if_claimed(
+        &self,
+        location: &Location,
+        timeline: &Timeline,
+        snapshot: &Key,
+    ) -> Result<(), ForkError> {
+        let runtime = self.source.runtime;
+        let listing = match runtime.block_on(location.listing()) {
+            Ok(listing) => listing,
+            // The other cluster's audit would find the snapshot too, so this check is not worth a failed restore.
+            Err(error) => {
+                self.progress.warn(&format!(
+                    "the restore continues without a check for a second writer: {error}"
+                ));
+                return Ok(());
+            }
+        };
+
+        if let Err(refusal) = fork::require_own_snapshot(listing, timeline, snapshot) {
+            runtime.block_on(location.store.delete(&snapshot.to_string()))?;
+            return Err(refusal.into());
+        }
         Ok(())
     }
 
@@ -295,7 +321,7 @@ impl FirstBackup<'_> {
                     .warn(&format!("the restored cluster has no backup yet: {error}"));
                 Ok(())
             }
-            result => result,
+            result => result.map(drop),
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Restores that bump the revision and start a timeline.
 
+use std::io;
 use std::sync::atomic::Ordering;
 
 use druid_backup_core::point::Cause;
 use druid_backup_core::point::fork::ForkRefusal;
-use druid_backup_core::timeline::{REVISION_BUMP, Reason, TimelineId};
+use druid_backup_core::timeline::{Placement, REVISION_BUMP, Reason, TimelineId};
 use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Keys, Kind, Kv};
 use druid_etcd_format::data_dir::{Identity, InitialCluster};
@@ -12,11 +13,12 @@ use test_support::etcd::Release;
 
 use super::super::data_dir::{RestoreOptions, restore};
 use super::super::fork::{self, Fork, ForkError, ForkLimits, Forked};
+use super::super::progress::{Observer, Progress};
 use super::etcd::D;
 use super::member::{Member, WRITER};
 use super::*;
 use crate::tests::store::Failing;
-use crate::timelines::write_record;
+use crate::timelines::{author, write_record};
 
 pub(super) fn to(destination: &Location, reason: Reason) -> Fork<'_> {
     Fork {
@@ -186,6 +188,58 @@ fn failed_fork_keeps_the_data_directory_and_can_be_repeated() {
         let forked = fixture.fork(Target::Latest, &fork).unwrap();
         assert_eq!(clone.restore().unwrap().revision(), forked.revision.get());
     }
+}
+
+/// Starts a timeline in `v2/` when the upload of a restore begins, like a cluster for which that restore has timed out.
+struct CompetingCluster<'a>(&'a Fixture);
+
+impl Observer for CompetingCluster<'_> {
+    fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
+        if !matches!(progress, Progress::Stage("uploading the full snapshot", _)) {
+            return Ok(());
+        }
+
+        let Self(fixture) = self;
+        let author = author(identity().cluster().id(), None, None);
+        let placement = Placement::Shared {
+            first: revision(21),
+        };
+        let listing = fixture.listing();
+        let timeline = listing
+            .timelines()
+            .start(Reason::Diverged, None, None, placement, &author);
+
+        fixture.full(&History::diverged(15, 30), 30, 300);
+        let written = fixture
+            .runtime
+            .block_on(write_record(&fixture.location(), &timeline));
+        written.map_err(io::Error::other)
+    }
+}
+
+#[test]
+fn fork_withdraws_a_snapshot_that_another_timeline_has_claimed() {
+    let fixture = backed_up();
+    let location = fixture.location();
+    let fork = to(&location, Reason::PointInTime);
+
+    let result = fixture.source(&fixture.listing(), at_revision(15), |source| {
+        let competitor = CompetingCluster(&fixture);
+        fork::stage(
+            &source,
+            &identity(),
+            &fork,
+            &fixture.data_dir(),
+            &competitor,
+        )
+    });
+
+    assert_eq!(fixture.restore().unwrap().revision(), 30);
+    assert!(matches!(
+        result,
+        Err(ForkError::Refused(ForkRefusal::Overtaken))
+    ));
+    fixture.fork(at_revision(25), &fork).unwrap();
 }
 
 #[test]
