@@ -370,6 +370,13 @@ impl Timeline {
             .is_some_and(|recorded| Some(recorded) != writer)
     }
 
+    /// Returns whether the record is corrupt, archived or lost, and may therefore have named any writer. Only the initial
+    /// timeline is created without a record.
+    pub(crate) fn has_unreadable_record(&self) -> bool {
+        let had_record = self.is_recorded || self.id != TimelineId::INITIAL;
+        had_record && self.record.is_none()
+    }
+
     fn has_same_cluster_and_writer(&self, other: &Self) -> bool {
         self.cluster() == other.cluster() && self.writer() == other.writer()
     }

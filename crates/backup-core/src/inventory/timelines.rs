@@ -76,7 +76,7 @@ pub(super) fn warnings(timelines: &Timelines) -> Vec<String> {
     let current = timelines.current().id;
     for timeline in timelines.all() {
         let id = timeline.id;
-        if timeline.record.is_none() && (timeline.is_recorded || id != TimelineId::INITIAL) {
+        if timeline.has_unreadable_record() {
             let defect = if timeline.is_recorded {
                 "corrupt or archived"
             } else {

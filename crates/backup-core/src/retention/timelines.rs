@@ -57,12 +57,8 @@ pub(super) fn own_history(listing: &Listing) -> Vec<TimelineId> {
     history
 }
 
-/// A record that is unreadable or lost may have named any writer. Only the initial timeline is created without a record.
 fn may_belong_to_other_etcd(timeline: &Timeline, selected: &Timeline) -> bool {
-    let had_record = timeline.is_recorded || timeline.id != TimelineId::INITIAL;
-    let is_writer_unknown = had_record && timeline.record.is_none();
-
-    is_writer_unknown || timeline.has_other_writer(selected.writer())
+    timeline.has_unreadable_record() || timeline.has_other_writer(selected.writer())
 }
 
 /// Returns whether `child` has every write of `parent`, and druid itself has moved the cluster from one to the other. A

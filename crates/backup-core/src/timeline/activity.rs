@@ -209,13 +209,17 @@ pub(super) fn is_left_to_second_writer(parent: &Timeline, child: &Timeline) -> b
 /// cluster has stopped. That can remove the newest timeline too. The present time is irrelevant, so one always remains.
 fn without_stopped_writers(mut timelines: Vec<&Timeline>) -> Vec<&Timeline> {
     if let Some(latest) = timelines.iter().copied().map(last_written).max() {
-        timelines
-            .retain(|timeline| latest.duration_since(last_written(timeline)) <= INACTIVITY_PERIOD);
+        timelines.retain(|timeline| !has_stopped_before(timeline, latest));
     }
     timelines
 }
 
-fn last_written(timeline: &Timeline) -> Timestamp {
+/// Returns whether a timeline had been without snapshots for more than [`INACTIVITY_PERIOD`] at `time`.
+pub(super) fn has_stopped_before(timeline: &Timeline, time: Timestamp) -> bool {
+    time.duration_since(last_written(timeline)) > INACTIVITY_PERIOD
+}
+
+pub(super) fn last_written(timeline: &Timeline) -> Timestamp {
     let extent = timeline.extent.as_ref();
     extent.map_or(Timestamp::MIN, |extent| extent.written)
 }

@@ -2,14 +2,16 @@
 //!
 //! The wrong timeline would replace a cluster's data with that of another cluster. If the store has two
 //! [active](super::activity) timelines, and the records do not show which one belongs to the restoring Etcd, the restore is
-//! therefore refused until the user selects a timeline.
+//! therefore refused until the user selects a timeline. So is a restore from a store with signs of two writers, if the
+//! record that would distinguish them is unreadable.
 
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
 use thiserror::Error;
 
-use super::activity::is_left_to_second_writer;
+use super::activity::{has_stopped_before, is_left_to_second_writer, last_written};
 use super::{Placement, Reason, Timeline, TimelineId, TimelineSelector, Timelines};
+use crate::listing::FULL_TIMESTAMP_TOLERANCE;
 use crate::timeline_id::list;
 
 /// Why no timeline was selected.
@@ -29,6 +31,15 @@ pub enum SelectError {
         list(active)
     )]
     TwoWriters { active: Vec<TimelineId> },
+    #[error(
+        "timelines {current} and {other} may belong to different clusters, and a timeline record that would distinguish \
+         them is corrupt, archived or missing: repair the record, or compare them with `druid inspect`, and select one \
+         with --timeline"
+    )]
+    UnknownWriter {
+        current: TimelineId,
+        other: TimelineId,
+    },
 }
 
 impl Timelines {
@@ -42,7 +53,14 @@ impl Timelines {
         }
 
         if active.len() <= 1 {
-            return Ok(self.current().id);
+            let current = self.current();
+            return match self.hidden_second_writer(current, writer) {
+                Some(other) => Err(SelectError::UnknownWriter {
+                    current: current.id,
+                    other: other.id,
+                }),
+                None => Ok(current.id),
+            };
         }
 
         if let Some(writer) = writer
@@ -53,6 +71,20 @@ impl Timelines {
         Err(SelectError::TwoWriters {
             active: active.iter().map(|timeline| timeline.id).collect(),
         })
+    }
+
+    /// Returns a timeline that may be the one to restore, and that loses to `current` only because a record is unreadable.
+    fn hidden_second_writer(&self, current: &Timeline, writer: Option<&str>) -> Option<&Timeline> {
+        let is_known_as_own = writer.is_some() && current.writer() == writer;
+        if is_known_as_own {
+            return None;
+        }
+
+        self.used_by_clusters()
+            .filter(|other| other.id != current.id)
+            .filter(|other| other.has_unreadable_record() || current.has_unreadable_record())
+            .filter(|other| writer.is_none() || !other.has_other_writer(writer))
+            .find(|other| may_be_second_writer(other, current, writer))
     }
 
     /// Returns the writer's newest timeline if only other Etcds are active and their history does not continue it.
@@ -179,6 +211,32 @@ impl Timelines {
         let parent = timeline.parent().and_then(|id| self.get(id));
         parent.is_some_and(|parent| is_left_to_second_writer(parent, timeline))
     }
+}
+
+/// Returns whether `other` may have a cluster of its own. A single cluster must restore without its records, which a lifecycle
+/// rule can archive, so an unreadable record alone is no such sign.
+fn may_be_second_writer(other: &Timeline, current: &Timeline, writer: Option<&str>) -> bool {
+    let (older, newer) = if other.id < current.id {
+        (other, current)
+    } else {
+        (current, other)
+    };
+
+    // An Etcd restores its own timeline however long it has been stopped.
+    if has_stopped_before(other, last_written(current)) {
+        return writer.is_some()
+            && (is_left_to_second_writer(older, newer) || ran_concurrently(older, newer));
+    }
+
+    // Only the record shows whether a timeline is outside `v2/` because of a second writer.
+    newer.has_unreadable_record() && newer.placement == Placement::Separate
+}
+
+/// Returns whether two timelines have overlapped for longer than the last uploads of a replaced cluster would explain.
+fn ran_concurrently(older: &Timeline, newer: &Timeline) -> bool {
+    newer.extent.as_ref().is_some_and(|newer| {
+        last_written(older).duration_since(newer.began) > FULL_TIMESTAMP_TOLERANCE
+    })
 }
 
 /// Returns the writer's active timeline, if it has exactly one. A timeline that the writer has left to a second writer

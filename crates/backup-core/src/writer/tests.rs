@@ -1,6 +1,7 @@
 //! Scenarios and a seeded simulation of clusters that fork a backup store or share it.
 
 mod restore_races;
+mod unreadable_records;
 mod world;
 
 use druid_etcd_format::Revision;
