@@ -3,17 +3,18 @@
 //! The source's listing does not show all that the source has had, because garbage collection deletes snapshots after
 //! they were copied. The [manifests](crate::copied) of both stores fill that gap. The destination's manifest lists the
 //! earlier copies in this direction. The source's manifest lists the copies into the source, which allows a migrated
-//! cluster to be copied back.
+//! cluster to be copied back. The source's timeline records name the snapshots after which the cluster was restored. Unlike a
+//! manifest, they reach every further store, and do not depend on the tool that made the copy.
 //!
-//! A snapshot at the destination is *shared* if the source or either manifest lists it. Any other snapshot is the
-//! destination's *own*, unless a shared snapshot has superseded it. That exception covers the copies by tools that write
-//! no manifest.
+//! A snapshot at the destination is *shared* if the source, one of its records or either manifest lists it. Any other
+//! snapshot is the destination's *own*, unless a shared snapshot has superseded it. That exception covers the copies by tools
+//! that write no manifest.
 
 use thiserror::Error;
 
 use super::{Stores, comparable_names, snapshot_names};
-use crate::names::Key;
-use crate::timeline::{Timeline, TimelineId, Timelines};
+use crate::names::{Key, Name};
+use crate::timeline::{Record, Timeline, TimelineId, Timelines};
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
@@ -64,8 +65,10 @@ pub(super) struct OwnBackups {
 }
 
 pub(super) fn find(stores: &Stores<'_>) -> OwnBackups {
+    let recorded_ends = recorded_ends(stores.source.timelines());
     let known_to_source = comparable_names(
         snapshot_names(stores.source)
+            .chain(&recorded_ends)
             .chain(&stores.source_manifest.snapshots)
             .chain(&stores.destination_manifest.snapshots),
     );
@@ -90,6 +93,16 @@ pub(super) fn find(stores: &Stores<'_>) -> OwnBackups {
         snapshots: own_snapshots.cloned().collect(),
         timelines: own_timelines.collect(),
     }
+}
+
+/// Returns the snapshots with which the earlier timelines ended when a later one started.
+fn recorded_ends(timelines: &Timelines) -> Vec<Name> {
+    timelines
+        .recorded()
+        .filter_map(|timeline| timeline.record.as_ref())
+        .flat_map(Record::ends_of_others)
+        .map(|(_, end)| end)
+        .collect()
 }
 
 /// Returns the destination's timelines that are inactive, and older than a timeline with a shared snapshot. A restore

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use druid_backup_core::copying::Limits;
+use druid_backup_core::point::Target;
+use druid_backup_core::timeline::Reason;
 
 use test_support::damage::Damage;
 
-use super::{Fixture, History, gz};
+use super::{Fixture, History, forks, gz};
 use crate::commands::copy::{self, CopyError, CopySummary, ExistingBackups};
 use crate::meter::{Channel, Meter};
 use crate::restore::copy_object::{CopyObjectError, copy_object};
@@ -102,6 +104,45 @@ fn copy_store(from: &Fixture, to: &Fixture, accept_loss: bool) -> Result<CopySum
         existing,
         Channel::Hidden,
     ))
+}
+
+/// Copies the backups to a new store, restores them there, and deletes the snapshots that the restore has superseded.
+fn migrate(from: &Fixture) -> Fixture {
+    let to = Fixture::new();
+    copy_store(from, &to, false).unwrap();
+    let location = to.location();
+    let fork = forks::to(&location, Reason::Restore);
+    to.fork(Target::Latest, &fork).unwrap();
+
+    let listing = to.listing();
+    for snapshot in listing.all_snapshots() {
+        if !listing.snapshots().contains(snapshot) {
+            fs::remove_file(to.path(&snapshot.key.name.to_string())).unwrap();
+        }
+    }
+    to
+}
+
+#[test]
+fn cluster_returns_to_a_store_that_has_kept_its_old_backups() {
+    let first = forks::backed_up();
+    let last_state = History::puts(20).full(20, &[]);
+    first.put("Full-00000000-00000020-300.final", &last_state);
+    let third = migrate(&migrate(&first));
+
+    let own_delta = "Incr-00000021-00000022-400";
+    first.put(own_delta, &History::puts(22).delta(21, 22));
+    let refused = copy_store(&third, &first, false).map(drop).unwrap_err();
+    assert!(matches!(refused, CopyError::InUse(_)), "{refused}");
+    fs::remove_file(first.path(own_delta)).unwrap();
+
+    let summary = copy_store(&third, &first, false).unwrap();
+
+    assert!(summary.failed.is_empty());
+    assert_eq!(
+        first.restore().unwrap().revision(),
+        third.restore().unwrap().revision()
+    );
 }
 
 #[test]

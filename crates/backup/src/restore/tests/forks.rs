@@ -36,7 +36,7 @@ impl Fixture {
         DataDir::new(&self.root.path().join("data")).unwrap()
     }
 
-    fn fork(&self, target: Target, fork: &Fork<'_>) -> Result<Forked, ForkError> {
+    pub(super) fn fork(&self, target: Target, fork: &Fork<'_>) -> Result<Forked, ForkError> {
         self.source(&self.listing(), target, |source| {
             fork::stage(&source, &identity(), fork, &self.data_dir(), &Unobserved)
         })
