@@ -2,20 +2,25 @@
 
 mod timelines;
 
-use comfy_table::{CellAlignment, Table, presets};
+use std::iter;
+
 use druid_backup_core::inventory::{Inventory, Restore, Snapshot, SnapshotKind, State};
 use druid_common::units;
 use druid_store::input::Naming;
 use druid_util::lines::{Line, Lines};
 use jiff::{SignedDuration, Timestamp};
 
+const COLUMNS: usize = 10;
+const HEADER: [&str; COLUMNS] = [
+    "", "KIND", "FROM", "TO", "SIZE", "AGE", "CODEC", "STATE", "TIMELINE", "NAME",
+];
+const RIGHT_ALIGNED: [&str; 4] = ["FROM", "TO", "SIZE", "AGE"];
+
 /// Renders the snapshot table, the timelines, the warnings and the outcome of a restore.
 pub(super) fn text(inventory: &Inventory, naming: &Naming, now: Timestamp) -> Lines {
     let mut out = Lines::default();
     if !inventory.snapshots.is_empty() {
-        for line in table(inventory, now).to_string().lines() {
-            out.add(line);
-        }
+        out = table(&inventory.snapshots, now);
         out.add("");
         if naming.file().is_none() {
             out.append(&timelines::draw(&inventory.timelines));
@@ -44,23 +49,37 @@ pub(super) fn text(inventory: &Inventory, naming: &Naming, now: Timestamp) -> Li
     out.lines().map(|it| Line::new(naming.apply(it))).collect()
 }
 
-fn table(inventory: &Inventory, now: Timestamp) -> Table {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header([
-        "", "KIND", "FROM", "TO", "SIZE", "AGE", "CODEC", "STATE", "TIMELINE", "NAME",
-    ]);
-    for snapshot in &inventory.snapshots {
-        table.add_row(row(snapshot, now));
-    }
-    for column in [2, 3, 4, 5] {
-        if let Some(column) = table.column_mut(column) {
-            column.set_cell_alignment(CellAlignment::Right);
+/// A store can have 100,000 snapshots, so each row is formatted twice instead of being kept until the widths are known.
+fn table(snapshots: &[Snapshot], now: Timestamp) -> Lines {
+    let rows = || {
+        let body = snapshots.iter().map(|snapshot| row(snapshot, now));
+        iter::once(HEADER.map(str::to_owned)).chain(body)
+    };
+
+    let mut widths = [0; COLUMNS];
+    for row in rows() {
+        for (width, cell) in widths.iter_mut().zip(&row) {
+            *width = cell.chars().count().max(*width);
         }
     }
-    table
+
+    rows().map(|row| align(&row, widths)).collect()
 }
 
-fn row(snapshot: &Snapshot, now: Timestamp) -> [String; 10] {
+fn align(row: &[String; COLUMNS], widths: [usize; COLUMNS]) -> Line {
+    let mut line = String::new();
+    for ((cell, width), title) in row.iter().zip(widths).zip(HEADER) {
+        let padded = if RIGHT_ALIGNED.contains(&title) {
+            format!(" {cell:>width$} ")
+        } else {
+            format!(" {cell:<width$} ")
+        };
+        line.push_str(&padded);
+    }
+    Line::new(line)
+}
+
+fn row(snapshot: &Snapshot, now: Timestamp) -> [String; COLUMNS] {
     let kind = match (snapshot.kind, snapshot.is_final) {
         (SnapshotKind::Full, false) => "full",
         (SnapshotKind::Full, true) => "full, final",
