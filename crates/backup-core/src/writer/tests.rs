@@ -250,6 +250,26 @@ fn each_of_two_writers_restores_its_own_timeline() {
 }
 
 #[test]
+fn start_downloads_the_newest_full_snapshot_only_if_no_delta_has_its_revision() {
+    for (has_delta, downloads) in [(true, 0), (false, 1)] {
+        let mut world = backed_up();
+        world.write(0, 1);
+        if has_delta {
+            world.back_up(0);
+        }
+        world.full_without_delta(0);
+        world.collect(0);
+
+        world.restart(0);
+        world.write(0, 1);
+        world.back_up(0);
+        world.audit(0);
+
+        assert_eq!(world.compared_fulls.get(), downloads);
+    }
+}
+
+#[test]
 fn cluster_id_decides_after_a_compaction() {
     for (has_record, reason) in [(true, Reason::Initial), (false, Reason::Unverified)] {
         let mut world = backed_up();

@@ -1,6 +1,7 @@
 //! Clusters that share a backup store, driven by the real decisions. Every write has a unique number, so a history is a
 //! list of numbers that is indexed by revision.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 
@@ -51,6 +52,8 @@ pub(super) struct World {
     pub(super) policy: Policy,
     pub(super) now: Timestamp,
     pub(super) disabled: Option<Guard>,
+    /// How often a full snapshot was downloaded for a comparison.
+    pub(super) compared_fulls: Cell<usize>,
     counter: u32,
 }
 
@@ -71,6 +74,7 @@ impl World {
             },
             now: Timestamp::from_second(1_700_000_000).unwrap(),
             disabled: None,
+            compared_fulls: Cell::new(0),
             counter: 0,
         };
         world.add(Writes::from([(Revision::FIRST, None)]));
@@ -240,6 +244,10 @@ impl World {
                 Ok(decision) => return decision,
                 Err(probe) => probe,
             };
+            if probe.object.is_full() {
+                self.compared_fulls.update(|count| count + 1);
+            }
+
             let stored = &self.objects[&probe.object.key];
             let at = probe.at.unwrap_or(last(stored));
             let write = |writes: &Writes| writes.get(&at).copied().flatten();
