@@ -233,10 +233,17 @@ impl Run<'_> {
         let replayed = self.replay(retained, file.file())?;
         self.details.full_snapshot = Some(replayed.chain.base.key.name.to_string());
         self.details.delta_snapshots = replayed.chain.deltas.len().try_into().ok();
+
+        // The test fails although the restore has succeeded, so that a new full snapshot replaces the corrupt one before the
+        // other snapshots are lost too.
         if let Some((key, why)) = replayed.corrupt.first_key_value() {
             return Err(Stop(
                 Verdict::NotRestorable,
-                format!("{key} is corrupt: {why}; older snapshots still cover its revisions"),
+                format!(
+                    "{key} is corrupt: {why}; a restore still reaches revision {} from other snapshots; take a full \
+                     snapshot to replace the corrupt one",
+                    replayed.report.revision
+                ),
             ));
         }
         if let Some(warning) = replayed.base_warning() {

@@ -265,7 +265,9 @@ async fn bad_snapshots_fail_until_a_full_snapshot_of_the_same_revision_replaces_
         );
         // A restore would fall back to the older snapshots.
         fs::write(full, "corrupt").unwrap();
-        it.expect(Verdict::NotRestorable, None).await;
+        let failed = it.expect(Verdict::NotRestorable, None).await;
+        let fallback = format!("a restore still reaches revision {revision}");
+        assert!(failed.message.contains(&fallback), "{failed:?}");
     }
 }
 
