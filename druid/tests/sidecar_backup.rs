@@ -434,3 +434,22 @@ mod timing {
         assert!(period < Duration::from_secs(5) && limit < Duration::from_millis(1500));
     }
 }
+
+#[test]
+fn lost_newest_delta_of_an_idle_cluster_is_replaced() {
+    let mut pods = with_store(V3_5_27, &["--delta-snapshot-period=1s"]);
+    let member = &mut pods.members[0];
+    member.start();
+    await_based(member);
+    let last = put(member, "key", "acknowledged");
+    until("the write is backed up", || is_covered(member, last));
+
+    for delta in names(member).iter().filter(|it| it.starts_with("Incr-")) {
+        fs::remove_file(member.store.join(delta)).unwrap();
+    }
+
+    let replacement = format!("Full-00000000-{last:08}-");
+    until("a full snapshot has the write", || {
+        names(member).iter().any(|it| it.starts_with(&replacement))
+    });
+}

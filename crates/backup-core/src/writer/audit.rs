@@ -22,6 +22,9 @@ use crate::origin::Origin;
 const MIN_PERIOD: SignedDuration = SignedDuration::from_secs(3);
 const MAX_PERIOD: SignedDuration = SignedDuration::from_mins(5);
 
+/// How long a store with eventual consistency may take to list an upload.
+const LISTING_LAG: SignedDuration = SignedDuration::from_secs(2);
+
 /// Bounds the downloads of one audit. Histories do not converge, so the newest snapshots are the best evidence.
 const MAX_COMPARISONS: usize = 4;
 
@@ -45,6 +48,8 @@ pub struct Audit {
     located_at: Option<Revision>,
     /// The snapshots that this writer has announced, or has accepted from an earlier listing.
     known: BTreeSet<Name>,
+    /// The last revision of this writer's latest delta snapshot, and when its upload ended.
+    last_upload: Option<(Revision, Timestamp)>,
     /// Distinguishes a timeline that has lost all snapshots from a new one.
     had_snapshots: bool,
     /// When the verdict was last [`Verdict::Claim`].
@@ -84,6 +89,19 @@ impl Audit {
     /// Announces a snapshot of this writer. An audit that lists the snapshot before that downloads and compares it.
     pub fn expect(&mut self, name: &Name) {
         self.known.insert(name.clone());
+    }
+
+    pub fn record_upload(&mut self, delta: &Name, now: Timestamp) {
+        self.last_upload = Some((delta.last(), now));
+    }
+
+    /// Returns whether the timeline ends before the latest upload, in a listing that began at `listed_at`. The remaining
+    /// chain is intact, so nothing else shows that loss until the next write.
+    pub fn lacks_last_upload(&self, listing: &Listing, listed_at: Timestamp) -> bool {
+        self.last_upload.is_some_and(|(revision, uploaded_at)| {
+            let should_be_listed = listed_at.duration_since(uploaded_at) >= LISTING_LAG;
+            should_be_listed && listing.timeline().last() < Some(revision)
+        })
     }
 
     /// Audits a listing in which the own timeline is selected.

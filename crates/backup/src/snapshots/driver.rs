@@ -551,8 +551,12 @@ impl Driver {
                 Some(name) => {
                     let name = upload_name(store.as_ref(), name);
                     own.audit().expect(&name);
-                    let key = Key::new(&prefix, name).in_layout(own.timeline.layout());
-                    upload_delta(store, key, &sealed).await
+                    let key = Key::new(&prefix, name.clone()).in_layout(own.timeline.layout());
+                    let uploaded = upload_delta(store, key, &sealed).await;
+                    if uploaded.is_ok() {
+                        own.audit().record_upload(&name, now());
+                    }
+                    uploaded
                 }
                 None => Err(DeltaUploadError::ClockBeforeEpoch),
             };

@@ -208,6 +208,7 @@ impl Surveyor {
         own: &OwnTimeline,
         before_full: bool,
     ) -> Result<Audited, SurveyError> {
+        let listed_at = druid_common::clock::now();
         let (listing, listed) = self.list().await?;
         // A store with eventual consistency may not list the record yet.
         let listing = listing
@@ -225,6 +226,10 @@ impl Surveyor {
                 Err(probe) => self.probe(probe, &mut evidence).await?,
             };
         };
+
+        if verdict == Verdict::Continue && own.audit().lacks_last_upload(&listing, listed_at) {
+            verdict = Verdict::Broken;
+        }
 
         // An outage of the store is no evidence about the tags.
         let exclusions = self.newest_exclusions(&listing, &listed).await;
