@@ -35,7 +35,7 @@
 //! # Retries and requests
 //!
 //! - Every failed operation is retried with the same exponential backoff. A request bypasses the backoff once for the
-//!   operations that it depends on.
+//!   operations that it depends on, and a stored full snapshot does so for a delta.
 //! - Every request is answered: with a snapshot, with "no changes", or with an error.
 
 mod failing;

@@ -273,7 +273,11 @@ impl Running {
                     barrier.upper_bound = Some(upper_bound);
                 }
             }
-            Event::FullDone(object) => self.on_full_done(object, shared),
+            Event::FullDone(object) => {
+                // The store accepts uploads again, and the backoff of a delta can have grown to minutes.
+                shared.failing.skip_backoff(Op::Upload, moment.now);
+                self.on_full_done(object, shared);
+            }
             Event::FullRequired(why) => {
                 if self.full.is_none() {
                     self.full_due.get_or_insert(why);
