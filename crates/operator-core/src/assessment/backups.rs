@@ -34,6 +34,9 @@ const FIRST_SNAPSHOT_GRACE: SignedDuration = SignedDuration::from_mins(1);
 /// The reason of the condition `BackupReady` while it is false.
 pub const BACKUP_FAILED: &str = "BackupFailed";
 
+/// A shorter period is judged like this one, because an upload and its Lease update can take seconds.
+const MIN_JUDGED_PERIOD: SignedDuration = SignedDuration::from_secs(5);
+
 const PERIODS_UNTIL_DOUBT: i32 = 2;
 const PERIODS_UNTIL_LATE: i32 = 3;
 const PERIODS_UNTIL_FIRST_DELTA: i32 = 5;
@@ -136,10 +139,11 @@ impl Backup {
             }
         });
         let period = plan.delta_period.unwrap_or(DEFAULT_DELTA_PERIOD);
+        let has_deltas = period >= SignedDuration::from_secs(1);
         Self {
             full,
             delta,
-            delta_period: (period >= SignedDuration::from_secs(1)).then_some(period),
+            delta_period: has_deltas.then(|| period.max(MIN_JUDGED_PERIOD)),
             due: later(slot.unwrap_or(Timestamp::MAX), plan.timeout),
             unstored: None,
         }

@@ -182,3 +182,10 @@ fn hibernation_reports_the_revisions_that_the_backup_lacks() {
         assert_eq!(condition.reason, "NotChecked");
     }
 }
+
+#[test]
+fn short_period_is_late_only_after_15_seconds() {
+    let backup = || Backup::new(&plan(Some(1)), Some(lease(Some(0))), Some(lease(Some(0))));
+    assert!(backup_ready(backup(), 9).0.starts_with("True"));
+    assert!(backup_ready(backup(), 15).0.starts_with("False"));
+}
