@@ -217,8 +217,8 @@ impl Judge {
             let how = EvidenceSource::Secret(secret.clone());
             self.add(Finding::CertificateName { secret, host }, how);
         }
-        // The operator creates the Secrets of managed TLS.
-        if !subject.is_just_created() {
+        // The operator creates some of the Secrets in its first reconcile.
+        if !subject.is_just_created() && subject.latest.has_written_status() {
             self.check_secrets(observed, now);
         }
         match &report.tasks {
@@ -810,8 +810,11 @@ impl Judge {
     }
 
     fn conclude(mut self, report: &mut Report) {
-        self.found
-            .sort_by_key(|(finding, _)| (!is_repairable_cause(finding), finding.severity()));
+        self.found.sort_by_key(|(finding, _)| {
+            // A stall is only the symptom of any other problem.
+            let is_stall = matches!(finding, Finding::Stalled(_));
+            (!is_repairable_cause(finding), finding.severity(), is_stall)
+        });
 
         let of = Target {
             namespace: &report.namespace,
