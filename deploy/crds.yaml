@@ -1239,21 +1239,9 @@ spec:
                     must use https://
                   rule: "!has(self.peerUrlTls) || !has(self.bootstrapWithExistingCluster) || self.bootstrapWithExistingCluster.members.all(m, m.peerUrls.all(u, u.startsWith('https://')))"
                 - message: >-
-                    when peerUrlTls is not enabled, all bootstrapWithExistingCluster member peer
-                    URLs must use http://
-                  rule: >-
-                    has(self.peerUrlTls) || !has(self.bootstrapWithExistingCluster) ||
-                    self.bootstrapWithExistingCluster.members.all(m, m.peerUrls.all(u, u.startsWith('http://')))
-                - message: >-
                     when clientUrlTls is enabled, all bootstrapWithExistingCluster clientEndpoints
                     must use https://
                   rule: "!has(self.clientUrlTls) || !has(self.bootstrapWithExistingCluster) || self.bootstrapWithExistingCluster.clientEndpoints.all(u, u.startsWith('https://'))"
-                - message: >-
-                    when clientUrlTls is not enabled, all bootstrapWithExistingCluster
-                    clientEndpoints must use http://
-                  rule: >-
-                    has(self.clientUrlTls) || !has(self.bootstrapWithExistingCluster) ||
-                    self.bootstrapWithExistingCluster.clientEndpoints.all(u, u.startsWith('http://'))
                 - message: >-
                     etcd.spec.etcd.bootstrapWithExistingCluster cannot be added after the Etcd
                     resource has been created
@@ -1886,6 +1874,14 @@ spec:
               tls:
                 description: "Certificates that the operator issues and renews. Default: none."
                 properties:
+                  clientCommonName:
+                    description: |-
+                      Common name of the certificate in `NAME-client-tls`, which etcd takes as the user name. The target of a move
+                      has the name of its source, so that applications keep their roles. Must end with `-client-tls`. Default:
+                      `NAME-client-tls`.
+                    maxLength: 253
+                    pattern: ^[a-z0-9][-.a-z0-9]*-client-tls$
+                    type: string
                   dnsNames:
                     description: Additional DNS names or IP addresses in the server certificate.
                     items:
@@ -3525,6 +3521,16 @@ spec:
             !has(oldSelf.spec.etcd.bootstrapWithExistingCluster) || !has(self.status) || !has(self.status.conditions) ||
             !self.status.conditions.exists(c, c.type == 'ScaleOperationComplete' && c.status
             == 'False' && c.reason in ['ScalingIn', 'ScalingOut'])
+        - fieldPath: .spec.etcd
+          message: >-
+            when peerUrlTls is not enabled, all bootstrapWithExistingCluster member peer
+            URLs must use http://
+          rule: "!has(self.spec.etcd.bootstrapWithExistingCluster) || has(self.spec.etcd.peerUrlTls) || (has(self.spec.tls) && has(self.spec.tls.managed) && self.spec.tls.managed) || self.spec.etcd.bootstrapWithExistingCluster.members.all(m, m.peerUrls.all(u, u.startsWith('http://')))"
+        - fieldPath: .spec.etcd
+          message: >-
+            when clientUrlTls is not enabled, all bootstrapWithExistingCluster
+            clientEndpoints must use http://
+          rule: "!has(self.spec.etcd.bootstrapWithExistingCluster) || has(self.spec.etcd.clientUrlTls) || (has(self.spec.tls) && has(self.spec.tls.managed) && self.spec.tls.managed) || self.spec.etcd.bootstrapWithExistingCluster.clientEndpoints.all(u, u.startsWith('http://'))"
     served: true
     storage: true
     subresources:

@@ -111,6 +111,32 @@ async fn validation_responses_match_etcd_druid() {
 }
 
 #[tokio::test]
+async fn managed_certificates_allow_a_source_with_tls_but_no_privileged_common_name() {
+    let cluster = Cluster::shared();
+    let client = client(&cluster).await;
+    define(&client).await;
+    cluster.kubectl(&["create", "namespace", "managed-target"]);
+
+    let source = json!({
+        "clientEndpoints": ["https://source:2379"],
+        "members": [{ "name": "source-0", "peerUrls": ["https://source:2380"] }],
+    });
+    for (is_managed, common_name, is_accepted) in [
+        (false, "source-client-tls", false),
+        (true, "root", false),
+        (true, "source-client-tls", true),
+    ] {
+        let spec = json!({
+            "replicas": 1,
+            "tls": { "managed": is_managed, "clientCommonName": common_name },
+            "etcd": { "bootstrapWithExistingCluster": source },
+        });
+        let created = create(&client, "managed-target", &object("Etcd", &spec)).await;
+        assert_eq!(created.is_ok(), is_accepted, "{spec}");
+    }
+}
+
+#[tokio::test]
 async fn omitted_fields_are_stored_as_etcd_druid_requires_them() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;

@@ -27,10 +27,24 @@ pub(super) const CONTAINER: &str = r"^[a-zA-Z0-9][a-zA-Z0-9._-]{1,61}[a-zA-Z0-9]
 pub(super) struct Rule {
     pub(super) message: &'static str,
     pub(super) rule: &'static str,
+    /// The field that a violation is reported for. Default: the field that has the rule.
+    #[serde(rename = "fieldPath", skip_serializing_if = "Option::is_none")]
+    pub(super) field_path: Option<&'static str>,
+}
+
+impl Rule {
+    pub(super) const fn reported_for(mut self, field_path: &'static str) -> Self {
+        self.field_path = Some(field_path);
+        self
+    }
 }
 
 pub(super) const fn rule(message: &'static str, rule: &'static str) -> Rule {
-    Rule { message, rule }
+    Rule {
+        message,
+        rule,
+        field_path: None,
+    }
 }
 
 /// Returns a rule that forbids changes to the field.

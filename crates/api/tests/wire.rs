@@ -119,10 +119,10 @@ fn facts(field: &str, schema: &Value, found: &mut BTreeSet<String>) {
                 facts(&format!("{field}{{}}"), value, found);
             }
             ("x-kubernetes-validations", Value::Array(rules)) => {
-                let rules = rules
-                    .iter()
-                    .map(|it| format!("{field} rule {}", it["message"]));
-                found.extend(rules);
+                for rule in rules {
+                    let below = rule["fieldPath"].as_str().unwrap_or_default();
+                    found.insert(format!("{field}{below} rule {}", rule["message"]));
+                }
             }
             ("required" | "enum", Value::Array(names)) => {
                 let mut names = names.clone();

@@ -123,6 +123,9 @@ pub(super) struct EtcdArg {
 /// Creates the target as a copy of the source and waits for its members to join. Both then serve the same data. Point
 /// your clients at the target, then run the command again with --finish. You can interrupt the command at any time and
 /// run it again to resume.
+///
+/// With managed certificates or spec.auth, the command copies the source's CAs and passwords into Secrets of the target.
+/// Such an Etcd moves only within its Kubernetes cluster.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Examples:

@@ -9,7 +9,8 @@ use druid_operator_core::status::Lookup;
 use druid_upgrade::problem::Diagnostic as _;
 use druid_util::lines::Line;
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use kube::ResourceExt as _;
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use serde_json::{Value, json};
 
 use super::api::{parsed, removed_path};
@@ -17,6 +18,7 @@ use super::args::{Format, MoveArgs};
 use super::connect::{Cluster, Connection};
 use super::error::KubectlError;
 use super::output::{eprint_line, show};
+use crate::logic::move_cluster::secrets::{Secrets, SharedValue, missing_copies};
 use crate::logic::move_cluster::{self, Goal, Refusal, Step};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -65,9 +67,7 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
         let says = match move_cluster::next(goal, &source, target.as_ref())? {
             Step::Create => {
                 let source = parsed(from.cluster.etcd_to_change(&from.name).await?)?;
-                let created = to
-                    .create(&source, from.cluster.server != to.cluster.server, args)
-                    .await?;
+                let created = to.create(from, &source, args).await?;
                 if args.dry_run {
                     show(
                         &created,
@@ -122,7 +122,9 @@ fn done(goal: Goal, source: &str, target: &str) -> String {
             "The cluster has moved to {target}. The Etcd {source} is retired; you can delete it and its PVCs."
         ),
         Goal::Back => {
-            format!("The cluster runs only on {source} again. The PVCs of {target} are kept.")
+            format!(
+                "The cluster runs only on {source} again. The PVCs and Secrets of {target} are kept."
+            )
         }
     }
 }
@@ -142,11 +144,11 @@ impl Side {
         }
     }
 
-    /// Validates the target, and creates it unless this is a dry run.
+    /// Validates the target, and creates it with its Secrets unless this is a dry run.
     async fn create(
         &self,
+        from: &Self,
         source: &Etcd,
-        apart: bool,
         args: &MoveArgs,
     ) -> Result<Etcd, KubectlError> {
         let mut target = move_cluster::target(source, &self.cluster.namespace, &self.name)?;
@@ -157,13 +159,38 @@ impl Side {
             let patch = druid_common::text::yaml(&text).map_err(|it| invalid(it.to_string()))?;
             target = patched(&target, &patch).map_err(|it| invalid(it.to_string()))?;
         }
-        for (secret, host) in move_cluster::check(source, &target, apart)? {
+
+        let apart = from.cluster.server != self.cluster.server;
+        let required = move_cluster::check(source, &target, apart)?;
+        // A target without its advertised URLs would add a member that the source cannot reach. This also names a missing
+        // namespace, in which every Secret would be missing too.
+        self.cluster.require_storable(&target).await?;
+        self.check_certificates(required.server_names).await?;
+        self.require_user_secrets(&target).await?;
+
+        // The Secrets come first, because a repeated command skips this function once the Etcd exists.
+        self.copy_secrets(from, &required.shared_values, args.dry_run)
+            .await?;
+        if !args.dry_run {
+            self.cluster.create_etcd(&target).await?;
+        }
+        Ok(target)
+    }
+
+    async fn check_certificates(&self, server_names: Vec<(String, String)>) -> Result<(), Refusal> {
+        for (secret, host) in server_names {
             if let Lookup::Found(found) = self.cluster.secret(&secret).await
                 && certificate_covers(&found, &host) == Some(false)
             {
-                return Err(Refusal::NameNotCertified { secret, host }.into());
+                return Err(Refusal::NameNotCertified { secret, host });
             }
         }
+        Ok(())
+    }
+
+    async fn require_user_secrets(&self, target: &Etcd) -> Result<(), Refusal> {
+        let target = move_cluster::without_credentials(target);
+
         let mut there = BTreeSet::new();
         for secret in secret_references(&target) {
             // If the user cannot read Secrets, the operator reports a missing Secret later.
@@ -171,15 +198,58 @@ impl Side {
                 there.insert(secret.name);
             }
         }
-        if let Some(missing) = missing_secrets(&target, &there).first() {
-            return Err(Refusal::InvalidSpec(missing.with_remedy()).into());
+        match missing_secrets(&target, &there).first() {
+            Some(missing) => Err(Refusal::InvalidSpec(missing.with_remedy())),
+            None => Ok(()),
         }
-        // A target without its advertised URLs would add a member that the source cannot reach.
-        self.cluster.require_storable(&target).await?;
-        if !args.dry_run {
-            self.cluster.create_etcd(&target).await?;
+    }
+
+    /// Copies the values that the target lacks. A dry run checks that the user may do so.
+    async fn copy_secrets(
+        &self,
+        from: &Self,
+        values: &[SharedValue],
+        dry_run: bool,
+    ) -> Result<(), KubectlError> {
+        let source_names = values.iter().map(|value| value.source.secret.as_str());
+        let of_source = from.read_secrets(source_names.collect()).await?;
+        let target_names = values.iter().map(|value| value.target.secret.as_str());
+        let of_target = self.read_secrets(target_names.collect()).await?;
+
+        let api = self.secrets();
+        let params = PostParams {
+            dry_run,
+            ..PostParams::default()
+        };
+        let verb = if dry_run { "would copy" } else { "copied" };
+        for copy in missing_copies(values, &of_source, &of_target)? {
+            let create = Box::pin(api.create(&params, &copy));
+            self.cluster.request("create a Secret", create).await?;
+            eprint_line(format_args!(
+                "{verb} the source's credentials to Secret {}/{}",
+                self.cluster.namespace,
+                copy.name_any()
+            ));
         }
-        Ok(target)
+        Ok(())
+    }
+
+    fn secrets(&self) -> Api<Secret> {
+        Api::namespaced(self.cluster.client.clone(), &self.cluster.namespace)
+    }
+
+    /// Returns those of the Secrets that exist.
+    async fn read_secrets(&self, names: BTreeSet<&str>) -> Result<Secrets, KubectlError> {
+        let api = self.secrets();
+        let mut found = Secrets::new();
+        for name in names {
+            let secret = self
+                .cluster
+                .request("get a Secret", api.get_opt(name))
+                .await?;
+            found.extend(secret.map(|secret| (name.to_owned(), secret)));
+        }
+        Ok(found)
     }
 
     async fn patch(&self, patch: &Value) -> Result<(), KubectlError> {

@@ -94,8 +94,8 @@ pub use service::{client_service, peer_service};
 pub use sidecar::{CLIENT_CA, RESTORE_WINDOW};
 pub use spec::{
     Additions, AdvertisedUrls, Auth, BootstrapSource, Ca, ClientService, Compaction, Config,
-    GarbageCollection, Identity, PeerCa, PeerTls, Pods, Ports, SecondaryStore, SecretKey, Sidecar,
-    Spec, Tls, UpgradeSpec, User, Volume,
+    GarbageCollection, Identity, ManagedNames, PeerCa, PeerTls, Pods, Ports, SecondaryStore,
+    SecretKey, Sidecar, Spec, Tls, UpgradeSpec, User, Volume,
 };
 pub use stateful_set::stateful_set;
 pub use store::{Cloud, Provider, Store};

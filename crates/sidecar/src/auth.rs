@@ -223,7 +223,7 @@ impl AuthWatcher {
     async fn peers(&self) -> Result<Vec<Option<AuthReport>>, AuthError> {
         let config = self.shared.source.member_config()?;
         let mut reports = Vec::new();
-        // The members of the other Etcd of a move have no credentials.
+        // During a move, the other Etcd has its own `spec.auth`, and each new leader would undo the other side's steps.
         reports.extend(
             self.shared
                 .leases

@@ -1,16 +1,25 @@
 //! Moves a cluster to another Etcd under write load, following `docs/guides/move.md`.
 
+mod credentials;
 mod faults;
 
 use serde_json::{Value, json};
 
 use crate::operator_node::docs::Shell;
 use crate::operator_node::tls::on_all_paths;
-use test_support::docs::blocks;
+use test_support::docs::{Block, blocks};
 use test_support::operator::etcd::Address;
 use test_support::operator::namespace::{Namespace, condition};
 use test_support::operator::writer::Writer;
 use test_support::operator::{Operator, eventually};
+
+/// Returns the guide's commands that join, finish, delete the source, and test a move.
+fn guide() -> [Block; 4] {
+    let Ok(steps) = blocks("guides/move.md").try_into() else {
+        panic!("the guide has four blocks of commands");
+    };
+    steps
+}
 
 fn min_available(ns: &Namespace, etcd: &str) -> u16 {
     let found = ns.kubectl(&["get", "pdb", etcd, "-o", "jsonpath={.spec.minAvailable}"]);
@@ -71,9 +80,7 @@ fn three_members_move_to_another_etcd_after_a_rollback_and_lose_no_write() {
         tls: Some(tls.clone()),
     };
     let shell = Shell::new(&ns);
-    let Ok([join, finish, trial]) = <[_; 3]>::try_from(blocks("guides/move.md")) else {
-        panic!("the guide joins, finishes, and then tests a move");
-    };
+    let [join, finish, _delete_source, trial] = guide();
     wrong_certificates_change_nothing(&ns, &shell);
     let before = ns.pods("main");
     let old = Writer::start(address("main"));

@@ -63,20 +63,9 @@ use crate::{Int32, SecretReference};
          m.peerUrls.all(u, u.startsWith('https://')))",
     ),
     rule(
-        "when peerUrlTls is not enabled, all bootstrapWithExistingCluster member peer URLs must use http://",
-        "has(self.peerUrlTls) || !has(self.bootstrapWithExistingCluster) || \
-         self.bootstrapWithExistingCluster.members.all(m, \
-         m.peerUrls.all(u, u.startsWith('http://')))",
-    ),
-    rule(
         "when clientUrlTls is enabled, all bootstrapWithExistingCluster clientEndpoints must use https://",
         "!has(self.clientUrlTls) || !has(self.bootstrapWithExistingCluster) || \
          self.bootstrapWithExistingCluster.clientEndpoints.all(u, u.startsWith('https://'))",
-    ),
-    rule(
-        "when clientUrlTls is not enabled, all bootstrapWithExistingCluster clientEndpoints must use http://",
-        "has(self.clientUrlTls) || !has(self.bootstrapWithExistingCluster) || \
-         self.bootstrapWithExistingCluster.clientEndpoints.all(u, u.startsWith('http://'))",
     ),
     rule(
         "etcd.spec.etcd.bootstrapWithExistingCluster cannot be added after the Etcd resource has been created",

@@ -74,7 +74,20 @@ macro_rules! immutable_while_joining {
     };
 }
 
-pub(crate) const ROOT_RULES: [Rule; 15] = [
+/// `$check` holds for `bootstrapWithExistingCluster`, unless the field `$tls` or managed certificates enable TLS.
+macro_rules! source_without_tls {
+    ($tls:literal, $check:literal) => {
+        concat!(
+            "!has(self.spec.etcd.bootstrapWithExistingCluster) || has(self.spec.etcd.",
+            $tls,
+            ") || (has(self.spec.tls) && has(self.spec.tls.managed) && self.spec.tls.managed) || \
+             self.spec.etcd.bootstrapWithExistingCluster.",
+            $check
+        )
+    };
+}
+
+pub(crate) const ROOT_RULES: [Rule; 17] = [
     rule(
         "additionalAdvertisePeerURLs member names must start with the Etcd resource name followed by a dash",
         names_have_prefix!(
@@ -190,4 +203,21 @@ pub(crate) const ROOT_RULES: [Rule; 15] = [
             no_scaling!("'ScalingIn', 'ScalingOut'")
         ),
     ),
+    // etcd-druid has these two rules on `spec.etcd`, where they cannot read `spec.tls`.
+    rule(
+        "when peerUrlTls is not enabled, all bootstrapWithExistingCluster member peer URLs must use http://",
+        source_without_tls!(
+            "peerUrlTls",
+            "members.all(m, m.peerUrls.all(u, u.startsWith('http://')))"
+        ),
+    )
+    .reported_for(".spec.etcd"),
+    rule(
+        "when clientUrlTls is not enabled, all bootstrapWithExistingCluster clientEndpoints must use http://",
+        source_without_tls!(
+            "clientUrlTls",
+            "clientEndpoints.all(u, u.startsWith('http://'))"
+        ),
+    )
+    .reported_for(".spec.etcd"),
 ];

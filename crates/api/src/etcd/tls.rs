@@ -79,6 +79,12 @@ pub struct ManagedTls {
     /// Additional DNS names or IP addresses in the server certificate.
     #[schemars(length(max = 100))]
     pub dns_names: Option<Vec<String>>,
+    /// Common name of the certificate in `NAME-client-tls`, which etcd takes as the user name. The target of a move
+    /// has the name of its source, so that applications keep their roles. Must end with `-client-tls`. Default:
+    /// `NAME-client-tls`.
+    // The suffix rules out the users that have the root role.
+    #[schemars(length(max = 253), extend("pattern" = "^[a-z0-9][-.a-z0-9]*-client-tls$"))]
+    pub client_common_name: Option<String>,
 }
 
 /// A Secret with a managed certificate, its key and its CA bundle.
@@ -132,6 +138,14 @@ impl EtcdSpec {
 }
 
 impl Etcd {
+    /// Returns the common name of the managed certificate of applications.
+    pub fn client_common_name(&self) -> String {
+        let tls = self.spec.tls.as_ref();
+        let specified = tls.and_then(|tls| tls.client_common_name.clone());
+        let name = self.metadata.name.as_deref().unwrap_or_default();
+        specified.unwrap_or_else(|| ManagedSecret::Client.name(name))
+    }
+
     /// Returns the spec with [`Self::backup_encryption`], and with `tls.managed` expanded into Secret references.
     pub fn expanded_spec(&self) -> Cow<'_, EtcdSpec> {
         let spec = self.spec_with_encryption();
@@ -167,7 +181,7 @@ impl Etcd {
             ca: ca(ManagedSecret::Peer),
             server: secret(ManagedSecret::Peer),
             client: None,
-            // The check needs reverse DNS and the cluster domain, and the peer CA signs for this Etcd only.
+            // The check needs reverse DNS and the cluster domain, and the peer CA signs for this cluster only.
             skip_client_san_verification: Some(true),
         });
         Cow::Owned(spec)

@@ -136,7 +136,7 @@ pub fn manifest(
         }),
         tls: Some(ManagedTls {
             managed: Some(options.has_managed_tls),
-            dns_names: None,
+            ..ManagedTls::default()
         }),
         storage_capacity: Some(wire_quantity(capacity)),
         storage_class: options.storage_class.clone(),

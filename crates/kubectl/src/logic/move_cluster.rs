@@ -1,16 +1,19 @@
 //! `kubectl druid move`: migrates a running cluster from one Etcd to another. The operator adds and removes the
 //! members. [`next`] derives each step from the two objects alone, so an interrupted move can resume.
 
+pub mod secrets;
+
 use druid_api::conditions::{Kind, find};
 use druid_api::upgrade_settings::UPGRADE_ANNOTATION;
-use druid_api::{Etcd, ExistingCluster, ExistingMember, names};
-use druid_operator_core::etcds::join::are_linked;
+use druid_api::{Etcd, ExistingCluster, ExistingMember, ManagedSecret, names};
+use druid_operator_core::etcds::join::{self, are_linked, check_credentials};
 use druid_operator_core::etcds::sharing::Role;
 use druid_operator_core::render::{Source, Spec, client_urls, peer_urls};
 use druid_upgrade::problem::Diagnostic as _;
 use serde_json::{Value, json};
 use thiserror::Error;
 
+use self::secrets::{SharedValue, shared_values};
 use super::etcd_object::annotation;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +69,23 @@ pub enum Refusal {
          to it, or specify another Secret with --patch"
     )]
     NameNotCertified { secret: String, host: String },
+    #[error(transparent)]
+    Credentials(#[from] join::Refusal),
+    #[error(
+        "RotationUnfinished: a CA rotation of the source has not finished; wait for its task, or continue it with \
+         `kubectl druid rotate-ca`"
+    )]
+    RotationUnfinished,
+    #[error(
+        "SourceSecretMissing: the source's Secret {secret} does not exist, or has no key `{key}`; run `kubectl druid \
+         doctor` on the source"
+    )]
+    SourceSecretMissing { secret: String, key: String },
+    #[error(
+        "SecretDiffers: the target's Secret {secret} exists, but its key `{key}` does not have the source's value; \
+         delete the Secret if an earlier Etcd has left it and nothing needs it, or choose another name"
+    )]
+    SecretDiffers { secret: String, key: String },
     #[error(
         "TargetExists: the target already exists and was not created by a move of this source; choose another name"
     )]
@@ -241,6 +261,12 @@ pub fn target(source: &Etcd, namespace: &str, name: &str) -> Result<Etcd, Refusa
     for store in spec.backup.store.iter_mut().chain(secondary) {
         store.prefix = format!("{namespace}--{name}");
     }
+    // etcd takes the common name as the user name, so a certificate with the target's name would have no roles.
+    let client_name = source.client_common_name();
+    if let Some(tls) = spec.tls.as_mut().filter(|_| source.spec.has_managed_tls()) {
+        let is_default = client_name == ManagedSecret::Client.name(name);
+        tls.client_common_name = (!is_default).then_some(client_name);
+    }
     let members = peer_urls(&of_source)
         .into_iter()
         .map(|(name, peer_urls)| ExistingMember { name, peer_urls });
@@ -268,12 +294,25 @@ pub fn target(source: &Etcd, namespace: &str, name: &str) -> Result<Etcd, Refusa
     Ok(target)
 }
 
-/// Checks that both Etcds can form one cluster. `apart` means that they are in different Kubernetes clusters. Returns
-/// the target's server certificate Secrets, each with a host that the certificate must be valid for.
-pub fn check(source: &Etcd, target: &Etcd, apart: bool) -> Result<Vec<(String, String)>, Refusal> {
+/// What the target requires of its Secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SecretRequirements {
+    /// The user's server certificate Secrets, each with a host that the certificate must be valid for.
+    pub server_names: Vec<(String, String)>,
+    pub shared_values: Vec<SharedValue>,
+}
+
+/// Checks that both Etcds can form one cluster. `apart` means that they are in different Kubernetes clusters.
+pub fn check(source: &Etcd, target: &Etcd, apart: bool) -> Result<SecretRequirements, Refusal> {
+    // This comes first, because the advertised URLs of such a move would be reported as conflicts with managed TLS.
+    if apart && source.spec.has_managed_tls() {
+        return Err(join::Refusal::NotLocal("spec.tls.managed").into());
+    }
+
     let mut stored = target.clone();
     stored.metadata.uid = Some("not yet".to_owned());
     let both = [parse(source)?, parse(&stored)?];
+    check_credentials(&both[1], (!apart).then_some(source))?;
     if both[1].source.kept.is_empty() || both[1].running() == 0 {
         return Err(Refusal::InvalidSpec(
             "with this patch no member would join the source".to_owned(),
@@ -305,13 +344,29 @@ pub fn check(source: &Etcd, target: &Etcd, apart: bool) -> Result<Vec<(String, S
             return Err(Refusal::NotExposed(member));
         }
     }
-    Ok(server_names(&both[1]))
+    Ok(SecretRequirements {
+        server_names: server_names(&both[1]),
+        shared_values: shared_values(&both[0], &both[1]),
+    })
+}
+
+/// Returns the target without the fields whose Secrets the plugin copies or the operator issues. The user provides the
+/// Secrets of the remaining fields.
+pub fn without_credentials(target: &Etcd) -> Etcd {
+    let mut remaining = target.clone();
+    remaining.spec.tls = None;
+    // A JWT key that only the target has is not copied, and the operator reports it if it is missing.
+    remaining.spec.auth = None;
+    remaining
 }
 
 fn server_names(spec: &Spec) -> Vec<(String, String)> {
     let Ok(pods) = &spec.pods else {
         return Vec::new();
     };
+    if spec.managed_tls.is_some() {
+        return Vec::new();
+    }
     let local = [&pods.client_tls, &pods.backup_tls].into_iter().flatten();
     let local = local.map(|it| (it.server.clone(), spec.identity.local_host()));
     let peers = peer_urls(spec)
@@ -342,11 +397,74 @@ mod tests {
         .unwrap()
     }
 
+    /// Returns a source with managed certificates and authentication.
+    pub(super) fn protected_source() -> Etcd {
+        let mut source = json!(source());
+        source["spec"]["tls"] = json!({ "managed": true });
+        source["spec"]["auth"] = json!({
+            "rootPasswordSecretRef": { "name": "login" }, "jwtKeySecretRef": { "name": "login" },
+        });
+        source["status"]["conditions"] = json!([{
+            "type": "AuthenticationReady", "status": "True", "reason": "AuthenticationEnabled", "message": "",
+            "lastTransitionTime": "", "lastUpdateTime": "",
+        }]);
+        serde_json::from_value(source).unwrap()
+    }
+
+    #[test]
+    fn applications_keep_their_user_name_through_several_moves() {
+        let mut etcd = protected_source();
+        for name in ["next", "third", "main"] {
+            etcd = target(&etcd, "a", name).unwrap();
+            etcd.metadata.uid = Some(name.to_owned());
+            assert_eq!(etcd.client_common_name(), "main-client-tls");
+        }
+        assert_eq!(etcd.spec.tls, protected_source().spec.tls);
+    }
+
+    #[test]
+    fn credentials_move_only_within_a_kubernetes_cluster_and_unchanged() {
+        let refusal = |source: &Etcd, target: &Etcd, apart| match check(source, target, apart) {
+            Err(Refusal::Credentials(refusal)) => Some(refusal),
+            checked => checked.map(|_| None).unwrap(),
+        };
+        let mut protected = protected_source();
+        let next = target(&protected, "b", "next").unwrap();
+        assert_eq!(refusal(&protected, &next, false), None);
+        assert_eq!(
+            refusal(&protected, &next, true),
+            Some(join::Refusal::NotLocal("spec.tls.managed"))
+        );
+        assert_eq!(
+            refusal(&source(), &next, false),
+            Some(join::Refusal::LacksSetting("spec.tls.managed"))
+        );
+
+        protected.spec.tls = None;
+        let next = target(&protected, "b", "next").unwrap();
+        assert_eq!(
+            refusal(&protected, &next, true),
+            Some(join::Refusal::NotLocal("spec.auth"))
+        );
+        assert_eq!(
+            refusal(&source(), &next, false),
+            Some(join::Refusal::LacksSetting("spec.auth"))
+        );
+        protected.status = None;
+        assert_eq!(
+            refusal(&protected, &next, false),
+            Some(join::Refusal::NotAuthenticated)
+        );
+    }
+
     #[test]
     fn incompatible_target_is_refused_before_creation() {
         let source = source();
         let to = |namespace, name| target(&source, namespace, name).unwrap();
-        assert_eq!(check(&source, &to("b", "next"), false), Ok(Vec::new()));
+        assert_eq!(
+            check(&source, &to("b", "next"), false),
+            Ok(SecretRequirements::default())
+        );
         assert_eq!(
             check(&source, &to("b", "main"), false),
             Err(Refusal::SameName("main-0".to_owned()))

@@ -1,5 +1,15 @@
 //! Decides whether an Etcd may join a running cluster. The Etcd gets no pods until then, because a learner that cannot
 //! start blocks the addition of any other member.
+//!
+//! # Managed certificates and authentication
+//!
+//! The members of both Etcds must trust each other, so a target needs the CAs and druid's password of its source. The user
+//! copies them into the target's Secrets. The operator never copies a Secret, because any tenant could otherwise obtain
+//! another tenant's keys by naming its members. It never generates these Secrets for a target either.
+//!
+//! Both copies must stay the same. While the cluster is shared, no CA rotation advances and no sidecar changes a user. A
+//! rotation can still complete the step that it had begun before the source was marked. That is safe, because members in
+//! two consecutive phases trust each other.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +22,8 @@ use thiserror::Error;
 use super::effective_spec::effective_spec;
 use super::sharing::Role;
 use crate::arbiter::{Activity, Arbiter, Claim, Grant, Grants};
-use crate::render::{Source, peer_urls};
+use crate::render::{Source, Spec, peer_urls};
+use crate::status::auth;
 
 /// Why the Etcd may not join. The check is retried automatically.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -44,13 +55,47 @@ pub enum Refusal {
     NotPrepared(String),
     #[error("SourceBusy: the move waits for {0} of the source; wait for that task, or delete it")]
     Busy(String),
+    #[error(
+        "SourceNotLocal: with {0}, the source must be an Etcd in the same Kubernetes cluster; in another namespace, \
+         the annotation {annotation} must have its UID; to change the Kubernetes cluster, stop the writers and follow \
+         docs/guides/clone.md",
+        annotation = names::MOVED_FROM
+    )]
+    NotLocal(&'static str),
+    #[error(
+        "SourceLacksSetting: the source does not have {0}; set it on the source first, or after the move"
+    )]
+    LacksSetting(&'static str),
+    /// The target's pods would wait for authentication, which no sidecar enables during a move.
+    #[error(
+        "SourceNotAuthenticated: the source has not confirmed that authentication is enabled; see its condition \
+         AuthenticationReady"
+    )]
+    NotAuthenticated,
+    #[error(
+        "SourceCaDiffers: Secret {0} does not have the current CAs of the source; finish any CA rotation of the \
+         source, and copy its CAs again (docs/reference/move.md#shared-secrets)"
+    )]
+    CaDiffers(String),
 }
 
 impl Refusal {
     /// Returns whether an Etcd that already has PVCs starts regardless. It may have been deleted without leaving, and
     /// then the source has no quorum until its members return. `source` is the source's role, if the operator sees it.
     pub fn allows_resuming(&self, source: Option<Role>) -> bool {
-        matches!(self, Self::Unreachable(_)) && source != Some(Role::Alone)
+        let can_arise_during_a_move = match self {
+            Self::Unreachable(_)
+            | Self::NotLocal(_)
+            | Self::NotAuthenticated
+            | Self::CaDiffers(_) => true,
+            Self::Differs(_)
+            | Self::Changes
+            | Self::Version(_)
+            | Self::NotPrepared(_)
+            | Self::Busy(_)
+            | Self::LacksSetting(_) => false,
+        };
+        can_arise_during_a_move && source != Some(Role::Alone)
     }
 }
 
@@ -92,6 +137,31 @@ pub fn arbitrate(tasks: Vec<Claim>, now: Timestamp) -> Result<Grant, Refusal> {
     Arbiter::new(&grants, tasks, now)
         .arbitrate(&grants.request(Activity::ScaleOut, false, now))
         .map_err(|task| Refusal::Busy(task.to_string()))
+}
+
+/// Checks that the target's managed certificates and `spec.auth` can work in the source's cluster. `source` is `None`
+/// unless it is an Etcd in the same Kubernetes cluster.
+pub fn check_credentials(target: &Spec, source: Option<&Etcd>) -> Result<(), Refusal> {
+    const MANAGED_TLS: &str = "spec.tls.managed";
+    const AUTH: &str = "spec.auth";
+
+    if target.managed_tls.is_some() {
+        let source = source.ok_or(Refusal::NotLocal(MANAGED_TLS))?;
+        if !source.spec.has_managed_tls() {
+            return Err(Refusal::LacksSetting(MANAGED_TLS));
+        }
+    }
+
+    if let Some(wanted) = &target.auth {
+        let source = source.ok_or(Refusal::NotLocal(AUTH))?;
+        if source.spec.auth.is_none() {
+            return Err(Refusal::LacksSetting(AUTH));
+        }
+        if wanted.is_enabled && !source.status.as_ref().is_some_and(auth::is_enabled) {
+            return Err(Refusal::NotAuthenticated);
+        }
+    }
+    Ok(())
 }
 
 /// Checks the source cluster, and returns its etcd version. `listed` is its member list, and `can_run` reports whether

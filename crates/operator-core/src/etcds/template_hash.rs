@@ -36,11 +36,19 @@ const DIGITS: usize = 16;
 /// # Errors
 /// Fails if the spec cannot be serialized.
 pub fn template_hash(spec: &EtcdSpec) -> Result<TemplateHash, serde_json::Error> {
-    let mut spec = serde_json::to_value(spec)?;
+    let mut fields = serde_json::to_value(spec)?;
     for path in IGNORED_FIELDS {
-        remove(&mut spec, path);
+        remove(&mut fields, path);
     }
-    Ok(TemplateHash(fingerprint(&spec)))
+
+    // With `spec.auth`, this name is a flag of the sidecar.
+    if spec.auth.is_some()
+        && let Some(tls) = &spec.tls
+        && let Some(name) = &tls.client_common_name
+    {
+        fields["clientCommonName"] = name.as_str().into();
+    }
+    Ok(TemplateHash(fingerprint(&fields)))
 }
 
 /// Returns the fingerprint of the pod spec in a StatefulSet as the API server stores it, with its images and with

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use druid_api::{self as api, ManagedSecret};
+use druid_api as api;
 use druid_sidecar_core::auth::{OWN_USER, ROOT};
 use k8s_openapi::api::core::v1::{
     Container, KeyToPath, ProjectedVolumeSource, SecretProjection, Volume, VolumeMount,
@@ -25,8 +25,8 @@ impl fmt::Display for SecretKey {
 impl Auth {
     pub(super) fn parse(etcd: &api::Etcd, reader: &mut Reader) -> Option<Box<Self>> {
         let (spec, wanted) = (&etcd.spec, etcd.spec.auth.as_ref()?);
-        // Only the members of this Etcd get the credentials.
-        super::bootstrap::require_own_members("spec.auth", etcd, reader);
+        // Only pods can mount the credentials.
+        super::bootstrap::require_pods("spec.auth", etcd, reader);
         let reserved = spec
             .volumes
             .iter()
@@ -73,11 +73,8 @@ impl Auth {
         );
         args.push(format!("--auth-enabled={}", self.is_enabled));
         args.push(format!("--auth-passwords={}", passwords.mount_path));
-        if spec.managed_tls.is_some() {
-            args.push(format!(
-                "--auth-application-user={}",
-                ManagedSecret::Client.name(&spec.identity.name)
-            ));
+        if let Some(names) = &spec.managed_tls {
+            args.push(format!("--auth-application-user={}", names.client));
         }
         sidecar
             .volume_mounts

@@ -36,7 +36,13 @@ pub(super) fn parse(
         }
         return None;
     };
-    require_own_members("spec.bootstrap", etcd, reader);
+    if etcd.spec.etcd.bootstrap_with_existing_cluster.is_some() {
+        reader.add(SpecError::MutuallyExclusive {
+            one: "spec.bootstrap",
+            other: "spec.etcd.bootstrapWithExistingCluster",
+        });
+    }
+    require_pods("spec.bootstrap", etcd, reader);
     let target = target(wanted, reader);
     let timeline = wanted.timeline.as_ref().and_then(|text| {
         let found = text.clone();
@@ -67,15 +73,11 @@ pub(super) fn parse(
     Some(Box::new(source))
 }
 
-/// Refuses the field `one` if the cluster has members that the StatefulSet does not run.
-pub(super) fn require_own_members(one: &'static str, etcd: &Etcd, reader: &mut Reader) {
+/// Refuses the field `one` if the Etcd's members do not run in a StatefulSet.
+pub(super) fn require_pods(one: &'static str, etcd: &Etcd, reader: &mut Reader) {
     let (spec, annotations) = (&etcd.spec, etcd.metadata.annotations.as_ref());
     let no_pods = names::DISABLE_RUNTIME_COMPONENTS;
     for (other, is_set) in [
-        (
-            "spec.etcd.bootstrapWithExistingCluster",
-            spec.etcd.bootstrap_with_existing_cluster.is_some(),
-        ),
         (
             "spec.externallyManagedMemberAddresses",
             spec.externally_managed_member_addresses.is_some(),

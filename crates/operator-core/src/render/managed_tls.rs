@@ -2,16 +2,18 @@
 
 use std::net::IpAddr;
 
-use druid_api::{Etcd, EtcdSpec};
+use druid_api::Etcd;
 
 use super::problem::SpecError;
 use super::reader::Reader;
+use super::spec::ManagedNames;
 
-/// Returns the additional names of the server certificate, if the certificates are managed.
-pub(super) fn parse(spec: &EtcdSpec, reader: &mut Reader) -> Option<Vec<String>> {
+/// Returns `None` unless the certificates are managed.
+pub(super) fn parse(object: &Etcd, reader: &mut Reader) -> Option<Box<ManagedNames>> {
+    let spec = &object.spec;
     let tls = spec.tls.as_ref().filter(|_| spec.has_managed_tls())?;
     let etcd = &spec.etcd;
-    // Only the pods of this Etcd can get a peer certificate.
+    // The certificates have only the DNS names of pods, and only pods mount them.
     let conflicts = [
         (etcd.client_url_tls.is_some(), "spec.etcd.clientUrlTls"),
         (etcd.peer_url_tls.is_some(), "spec.etcd.peerUrlTls"),
@@ -23,10 +25,6 @@ pub(super) fn parse(spec: &EtcdSpec, reader: &mut Reader) -> Option<Vec<String>>
         (
             etcd.additional_advertise_peer_urls.is_some(),
             "spec.etcd.additionalAdvertisePeerURLs",
-        ),
-        (
-            etcd.bootstrap_with_existing_cluster.is_some(),
-            "spec.etcd.bootstrapWithExistingCluster",
         ),
         (
             spec.externally_managed_member_addresses.is_some(),
@@ -43,7 +41,10 @@ pub(super) fn parse(spec: &EtcdSpec, reader: &mut Reader) -> Option<Vec<String>>
     for found in names.iter().filter(|it| !is_subject_name(it)).cloned() {
         reader.add(SpecError::DnsName { found });
     }
-    Some(names)
+    Some(Box::new(ManagedNames {
+        dns_names: names,
+        client: object.client_common_name(),
+    }))
 }
 
 fn is_subject_name(name: &str) -> bool {

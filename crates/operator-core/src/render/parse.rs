@@ -58,7 +58,7 @@ impl Spec {
             ports: ports(wanted, &mut reader),
             config: config(wanted, quota, &mut reader),
             client_service: client_service(wanted, &mut reader),
-            managed_tls: managed_tls::parse(&etcd.spec, &mut reader),
+            managed_tls: managed_tls::parse(etcd, &mut reader),
             auth: Auth::parse(etcd, &mut reader),
             has_store: wanted.backup.store.is_some(),
             snapshot_first: !annotated(etcd, names::SKIP_UPDATE_SNAPSHOT),

@@ -47,8 +47,8 @@ pub struct Spec {
     pub ports: Ports,
     pub config: Config,
     pub client_service: ClientService,
-    /// With managed certificates, the additional names of the server certificate.
-    pub managed_tls: Option<Vec<String>>,
+    /// Set if the operator manages the certificates.
+    pub managed_tls: Option<Box<ManagedNames>>,
     pub auth: Option<Box<Auth>>,
     /// Whether a backup store is configured. The details are in [`Pods::store`].
     pub has_store: bool,
@@ -58,6 +58,15 @@ pub struct Spec {
     pub pods: Result<Pods, SpecErrors>,
     pub upgrade: UpgradeSpec,
     pub notices: Vec<Notice>,
+}
+
+/// The names in the managed certificates that the spec selects.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ManagedNames {
+    /// The additional names of the server certificate.
+    pub dns_names: Vec<String>,
+    /// The common name of the certificate of applications.
+    pub client: String,
 }
 
 /// `spec.auth`.

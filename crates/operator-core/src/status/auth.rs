@@ -1,7 +1,7 @@
 //! The condition `AuthenticationReady`, from the Secrets of `spec.auth` and the sidecars' reports.
 
+use druid_api::EtcdStatus;
 use druid_api::conditions::{Finding, Kind, Truth, find, merge};
-use druid_api::{EtcdStatus, ManagedSecret};
 use druid_sidecar_core::auth::{AuthProgress, AuthReport, OWN_USER};
 use druid_upgrade::etcd::member::MemberName;
 use jiff::{SignedDuration, Timestamp};
@@ -13,6 +13,7 @@ const KIND: Kind = Kind::AuthenticationReady;
 const FIRST_REPORT_TIME: SignedDuration = SignedDuration::from_secs(30);
 const DENIED: &str = "AccessDenied";
 const PENDING: &str = "AuthenticationPending";
+const ENABLED: &str = "AuthenticationEnabled";
 const DISABLED: &str = "AuthenticationDisabled";
 
 /// Updates the condition. `unusable` describes a Secret of `spec.auth` that the operator cannot use.
@@ -80,6 +81,11 @@ pub fn needs_credentials(status: &EtcdStatus) -> bool {
         && find(status, KIND).is_none_or(|it| it.reason != DISABLED)
 }
 
+/// Returns whether all members have confirmed that authentication is enabled, with the passwords of `spec.auth`.
+pub(crate) fn is_enabled(status: &EtcdStatus) -> bool {
+    find(status, KIND).is_some_and(|condition| condition.reason == ENABLED)
+}
+
 /// Returns the message of the condition while etcd denies access.
 pub(crate) fn denial(status: &EtcdStatus) -> Option<String> {
     find(status, KIND)
@@ -133,13 +139,12 @@ fn missing_grant(spec: &Spec) -> String {
         .as_ref()
         .ok()
         .and_then(|it| it.client_tls.as_ref());
-    let user = match tls.filter(|_| !spec.config.server_only_tls) {
-        None => return SET_AUTH.to_owned(),
-        Some(_) if spec.managed_tls.is_some() => format!(
-            "the user {}",
-            ManagedSecret::Client.name(&spec.identity.name)
-        ),
-        Some(tls) => format!(
+    let Some(tls) = tls.filter(|_| !spec.config.server_only_tls) else {
+        return SET_AUTH.to_owned();
+    };
+    let user = match &spec.managed_tls {
+        Some(names) => format!("the user {}", names.client),
+        None => format!(
             "a user with the common name of the certificate in Secret {}",
             tls.client
         ),
@@ -160,15 +165,10 @@ fn progress(spec: &Spec, reports: &Reports<'_>) -> Option<Finding> {
                 .iter()
                 .all(|it| it.0.map_or(!is_enabled, is_applied))
         {
-            let message = "Waiting until all members run with spec.auth and its current passwords, after any version change";
+            let message = "Waiting until all members run with spec.auth and its current passwords, after any version change or move";
             Finding::new(KIND, Truth::Unknown, PENDING, message)
         } else if is_enabled {
-            Finding::new(
-                KIND,
-                Truth::True,
-                "AuthenticationEnabled",
-                "Authentication is enabled",
-            )
+            Finding::new(KIND, Truth::True, ENABLED, "Authentication is enabled")
         } else {
             Finding::new(KIND, Truth::True, DISABLED, "Authentication is disabled")
         },

@@ -1,10 +1,17 @@
 //! The names and lifetimes of managed certificates.
 
-use druid_api::ManagedSecret;
+use std::collections::BTreeMap;
+
+use druid_api::{ManagedSecret, names};
 use druid_sidecar_core::auth::OWN_USER;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::render::Identity;
+use super::rotation::Generation;
+use crate::render::{Identity, ManagedNames, owner_labels};
+
+/// One Secret of each CA.
+pub const ONE_PER_CA: [ManagedSecret; 2] = [ManagedSecret::Server, ManagedSecret::Peer];
+const COMPONENT: &str = "etcd-certificates";
 
 pub const CA_VALIDITY: SignedDuration = SignedDuration::from_hours(3650 * 24);
 pub const LEAF_VALIDITY: SignedDuration = SignedDuration::from_hours(365 * 24);
@@ -17,14 +24,35 @@ pub fn is_renewal_due(expires: Timestamp, now: Timestamp) -> bool {
     expires.duration_since(now) < RENEW_BEFORE
 }
 
+/// Returns the labels of the managed Secrets of an Etcd. The operator changes no Secret that lacks them.
+pub fn secret_labels(etcd: &str) -> BTreeMap<String, String> {
+    let mut labels = owner_labels(etcd);
+    labels.insert(names::COMPONENT.to_owned(), COMPONENT.to_owned());
+    labels
+}
+
+/// Returns the keys of a CA's certificate and private key in the CA Secret.
+pub fn ca_keys(leaf: ManagedSecret, generation: Generation) -> [String; 2] {
+    let prefix = if generation == Generation::Next {
+        "next-"
+    } else {
+        ""
+    };
+    let purpose = if leaf == ManagedSecret::Peer {
+        "peer"
+    } else {
+        "client"
+    };
+    ["crt", "key"].map(|extension| format!("{prefix}{purpose}-ca.{extension}"))
+}
+
 /// Returns the common name of a certificate, which etcd takes as the user name.
-pub fn common_name(secret: ManagedSecret, etcd: &Identity) -> Option<String> {
+pub fn common_name(secret: ManagedSecret, etcd: &Identity, names: &ManagedNames) -> Option<String> {
     match secret {
         ManagedSecret::Druid => Some(OWN_USER.to_owned()),
         ManagedSecret::Gateway => None,
-        ManagedSecret::Client | ManagedSecret::Peer | ManagedSecret::Server => {
-            Some(secret.name(&etcd.name))
-        }
+        ManagedSecret::Client => Some(names.client.clone()),
+        ManagedSecret::Peer | ManagedSecret::Server => Some(secret.name(&etcd.name)),
     }
 }
 

@@ -103,8 +103,10 @@ impl Work<'_> {
         self.phase = Some(rotation.phase);
         let step = rotation.step(&self.task.attempt.owner.uid, self.client_wait, now());
         if let Step::Advance(next) = &step {
-            let dns_names = spec.managed_tls.as_deref().unwrap_or_default();
-            if rotation.phase != Phase::Stable && !secrets.outdated(dns_names, now())?.is_empty() {
+            if let Some(names) = &spec.managed_tls
+                && rotation.phase != Phase::Stable
+                && !secrets.outdated(names, now())?.is_empty()
+            {
                 return Err("waiting for the Etcd controller to update the Secrets".into());
             }
             let pods = pods.ok_or("waiting for the rolling update")?;

@@ -7,10 +7,14 @@ use std::sync::LazyLock;
 
 use druid_api::{ManagedSecret, names};
 use druid_common::web::certificates::{certificates, key, provider};
-use druid_operator_core::render::{Identity, Spec, TLS_CERTIFICATE, owner_labels};
+use druid_operator_core::etcds::sharing::Role;
+use druid_operator_core::render::{Identity, ManagedNames, Spec, TLS_CERTIFICATE};
 use druid_operator_core::tls::cluster_domain::names_in_cluster_domain;
-use druid_operator_core::tls::managed::{common_name, is_renewal_due, subject_names};
+use druid_operator_core::tls::managed::{
+    ONE_PER_CA, ca_keys, common_name, is_renewal_due, secret_labels, subject_names,
+};
 use druid_operator_core::tls::rotation::{Generation, Phase, Rotation};
+use druid_sidecar_core::auth::OWN_USER;
 use druid_util::certificate::not_after;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -28,14 +32,11 @@ use super::value;
 use crate::merge_patch::changes;
 use crate::request::{ApiError, with_timeout};
 
-const COMPONENT: &str = "etcd-certificates";
 const BUNDLE: &str = "ca.crt";
 const KEY: &str = "tls.key";
 const ROTATION: &str = "rotation.json";
 /// Annotation of a Secret: the names that its certificate was issued for.
 const ISSUED_FOR: &str = "druid.gardener.cloud/issued-for";
-/// One Secret of each CA.
-const ONE_PER_CA: [ManagedSecret; 2] = [ManagedSecret::Server, ManagedSecret::Peer];
 
 /// Without this file, the cluster has the default domain as far as the operator knows.
 static RESOLV_CONF: LazyLock<String> =
@@ -55,6 +56,10 @@ pub(crate) enum SecretsError {
     Foreign(String),
     #[error("Secret {0} is missing")]
     CaMissing(String),
+    #[error(
+        "Secret {0} does not exist; copy the CAs of the source into it (docs/reference/move.md#shared-secrets)"
+    )]
+    CaNotCopied(String),
     #[error("Secret {0} is damaged, or does not hold the CAs that the members trust")]
     CaUnusable(String),
     #[error("cannot generate a certificate: {0}")]
@@ -87,7 +92,7 @@ impl<'a> ManagedSecrets<'a> {
             let Some(secret) = with_timeout("get a Secret", api.get_opt(&name)).await? else {
                 continue;
             };
-            if labels(etcd)
+            if secret_labels(&etcd.name)
                 .iter()
                 .any(|(label, value)| secret.labels().get(label) != Some(value))
             {
@@ -103,15 +108,21 @@ impl<'a> ManagedSecrets<'a> {
         })
     }
 
-    /// Creates, renews and repairs the Secrets. While members are serving, their CAs are never replaced.
+    /// Creates, renews and repairs the Secrets. CAs are never replaced while members serve with them, or while
+    /// another Etcd shares them.
     pub(crate) async fn sync(
         &mut self,
-        dns_names: &[String],
+        names: &ManagedNames,
         is_serving: bool,
+        role: Role,
         now: Timestamp,
     ) -> Result<(), SecretsError> {
+        let are_cas_in_use = is_serving || role.is_shared();
         if !self.stored.contains_key(&self.ca_name()) {
-            if is_serving || !self.stored.is_empty() {
+            if role == Role::Target && !is_serving {
+                return Err(SecretsError::CaNotCopied(self.ca_name()));
+            }
+            if are_cas_in_use || !self.stored.is_empty() {
                 return Err(SecretsError::CaMissing(self.ca_name()));
             }
             let mut secret = self.ca_secret();
@@ -121,7 +132,7 @@ impl<'a> ManagedSecrets<'a> {
         if is_serving && self.has_unrelated_cas() {
             return Err(self.unusable());
         }
-        for secret in self.outdated(dns_names, now)? {
+        for secret in self.outdated(names, now)? {
             self.write(secret).await?;
         }
         Ok(())
@@ -130,36 +141,34 @@ impl<'a> ManagedSecrets<'a> {
     /// Returns the new content of each leaf Secret that needs a write.
     pub(crate) fn outdated(
         &self,
-        dns_names: &[String],
+        wanted: &ManagedNames,
         now: Timestamp,
     ) -> Result<Vec<Secret>, SecretsError> {
         let phase = self.rotation()?.phase;
-        let additional_names =
-            [dns_names, &names_in_cluster_domain(self.etcd, &RESOLV_CONF)].concat();
+        let mut additional_names = wanted.dns_names.clone();
+        additional_names.extend(names_in_cluster_domain(self.etcd, &RESOLV_CONF));
 
         let mut outdated = Vec::new();
         for &leaf in &self.leaves {
             let mut secret = self.leaf_secret(leaf);
-            let bundle: Vec<_> = phase
-                .trusted()
-                .iter()
-                .flat_map(|it| self.ca(leaf, *it).certificate)
-                .collect();
+            let bundle = self.bundle(leaf, phase);
             Bundle::parse(&bundle).map_err(|_| self.unusable())?;
             set(&mut secret, BUNDLE, bundle);
             let (ca, names) = (
                 self.ca(leaf, phase.signer()),
                 subject_names(leaf, self.etcd, &additional_names),
             );
-            let has_names = secret.annotations().get(ISSUED_FOR) == Some(&names.join(","));
+            let common_name = common_name(leaf, self.etcd, wanted);
+            let issued_for = issued_for(&secret, common_name.as_deref(), &names);
+            let has_names = secret.annotations().get(ISSUED_FOR) == Some(&issued_for);
             if !has_names || !is_fresh(&leaf_pair(&secret), &ca, now) {
-                match ca.issue(common_name(leaf, self.etcd).as_deref(), &names, now) {
+                match ca.issue(common_name.as_deref(), &names, now) {
                     Ok(pair) if is_fresh(&pair, &ca, now) => {
                         set(&mut secret, TLS_CERTIFICATE, pair.certificate);
                         set(&mut secret, KEY, pair.key);
                         secret
                             .annotations_mut()
-                            .insert(ISSUED_FOR.to_owned(), names.join(","));
+                            .insert(ISSUED_FOR.to_owned(), issued_for);
                     }
                     // The rotation that replaces a lost key issues the certificate in its next phase.
                     Ok(_) | Err(_) if phase == Phase::TrustBoth => {}
@@ -242,6 +251,24 @@ impl<'a> ManagedSecrets<'a> {
         found.or_else(|| ca.issue(None, &[], now).ok())
     }
 
+    /// Returns whether another Etcd has the same CAs, in the same phase of a rotation.
+    pub(crate) fn has_same_cas(&self, other: &ManagedSecrets<'_>) -> bool {
+        let (Ok(own_rotation), Ok(other_rotation)) = (self.rotation(), other.rotation()) else {
+            return false;
+        };
+        let phase = own_rotation.phase;
+        let has_same_bundle = |leaf| self.bundle(leaf, phase) == other.bundle(leaf, phase);
+        phase == other_rotation.phase && ONE_PER_CA.into_iter().all(has_same_bundle)
+    }
+
+    /// Returns the certificates of the CAs that are trusted in a phase.
+    fn bundle(&self, leaf: ManagedSecret, phase: Phase) -> Vec<u8> {
+        let trusted = phase.trusted().iter();
+        trusted
+            .flat_map(|generation| self.ca(leaf, *generation).certificate)
+            .collect()
+    }
+
     /// Detects a CA Secret that was restored from before a rotation.
     fn has_unrelated_cas(&self) -> bool {
         let is_related = |leaf| {
@@ -292,7 +319,7 @@ impl<'a> ManagedSecrets<'a> {
         Secret {
             metadata: ObjectMeta {
                 name: Some(name),
-                labels: Some(labels(self.etcd)),
+                labels: Some(secret_labels(&self.etcd.name)),
                 finalizers: Some(vec![names::FINALIZER.to_owned()]),
                 ..ObjectMeta::default()
             },
@@ -334,25 +361,14 @@ impl<'a> ManagedSecrets<'a> {
     }
 }
 
-fn labels(etcd: &Identity) -> BTreeMap<String, String> {
-    let mut labels = owner_labels(&etcd.name);
-    labels.insert(names::COMPONENT.to_owned(), COMPONENT.to_owned());
-    labels
-}
+/// Returns the value of [`ISSUED_FOR`]. It omits the default common name, as the Secrets of earlier versions do.
+fn issued_for(secret: &Secret, common_name: Option<&str>, names: &[String]) -> String {
+    let is_default = |name: &&str| *name == secret.name_any() || *name == OWN_USER;
+    let specified = common_name.filter(|name| !is_default(name));
 
-/// Returns the keys of a CA's certificate and private key in the CA Secret.
-fn ca_keys(leaf: ManagedSecret, generation: Generation) -> [String; 2] {
-    let prefix = if generation == Generation::Next {
-        "next-"
-    } else {
-        ""
-    };
-    let purpose = if leaf == ManagedSecret::Peer {
-        "peer"
-    } else {
-        "client"
-    };
-    ["crt", "key"].map(|extension| format!("{prefix}{purpose}-ca.{extension}"))
+    let mut all: Vec<_> = names.iter().map(String::as_str).collect();
+    all.extend(specified);
+    all.join(",")
 }
 
 fn set(secret: &mut Secret, key: &str, value: Vec<u8>) {

@@ -106,6 +106,34 @@ struct Alarm {
     kind: i32,
 }
 
+/// A user or a role.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Named {
+    #[prost(string, tag = "1")]
+    name: String,
+    /// The password of a new user, or the role to grant to a user.
+    #[prost(string, tag = "2")]
+    argument: String,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Permission {
+    #[prost(int32, tag = "1")]
+    kind: i32,
+    #[prost(bytes = "vec", tag = "2")]
+    key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "3")]
+    range_end: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct GrantPermission {
+    #[prost(string, tag = "1")]
+    role: String,
+    #[prost(message, optional, tag = "2")]
+    permission: Option<Permission>,
+}
+
 /// The client endpoint of an etcd.
 #[derive(Clone, Debug)]
 pub struct Address {
@@ -292,6 +320,32 @@ pub fn raise_corrupt(address: &Address) -> Result<(), Status> {
     };
     let path = "/etcdserverpb.Maintenance/Alarm";
     block(async { call(&address.channel(), path, request).await }).map(|Nothing {}| ())
+}
+
+/// Adds a user that may read and write all keys, but lacks the root role. Its password and its role equal its name.
+pub fn add_user(address: &Address, name: &str) -> Result<(), Status> {
+    const READ_WRITE: i32 = 2;
+    let named = |argument: &str| Named {
+        name: name.to_owned(),
+        argument: argument.to_owned(),
+    };
+    let all_keys = GrantPermission {
+        role: name.to_owned(),
+        permission: Some(Permission {
+            kind: READ_WRITE,
+            key: vec![0],
+            range_end: vec![0],
+        }),
+    };
+
+    block(async {
+        let channel = address.channel();
+        let Nothing {} = call(&channel, "/etcdserverpb.Auth/RoleAdd", named("")).await?;
+        let Nothing {} = call(&channel, "/etcdserverpb.Auth/RoleGrantPermission", all_keys).await?;
+        let Nothing {} = call(&channel, "/etcdserverpb.Auth/UserAdd", named(name)).await?;
+        let Nothing {} = call(&channel, "/etcdserverpb.Auth/UserGrantRole", named(name)).await?;
+        Ok(())
+    })
 }
 
 fn status(address: &Address) -> Result<StatusOf, Status> {

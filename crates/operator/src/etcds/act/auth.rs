@@ -2,21 +2,28 @@
 //! the operator may not reach the members, and no password may pass through a Lease.
 
 use druid_common::web::certificates::provider;
+use druid_operator_core::etcds::sharing::Role;
 use druid_operator_core::render::{SecretKey, owner_labels};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
 
 use crate::etcds::apis::Apis;
-use crate::object_key::ObjectKey;
+use crate::etcds::observe::view::EtcdView;
 use crate::request::{ApiError, with_timeout};
 
-/// Creates the password of druid's user, and returns the new Secret.
+/// Creates the password of druid's user, and returns the new Secret. The target of a move gets none, because its cluster
+/// already has that user.
 pub(crate) async fn create_password(
     apis: &Apis,
-    etcd: &ObjectKey,
+    view: &EtcdView<'_>,
     location: &SecretKey,
 ) -> Result<Option<Secret>, ApiError> {
+    if view.role() == Role::Target {
+        return Ok(None);
+    }
+
+    let etcd = view.key;
     let Some(secret) = generate(&etcd.name, location) else {
         return Ok(None);
     };

@@ -21,7 +21,7 @@ pub(crate) async fn issue_certificates(
     apis: &Apis,
     view: &EtcdView<'_>,
 ) -> Result<Secrets, SecretsError> {
-    let Some(dns_names) = &view.spec().managed_tls else {
+    let Some(names) = &view.spec().managed_tls else {
         return Ok(Secrets::new());
     };
     let server = ManagedSecret::Server.name(&view.key.name);
@@ -31,7 +31,7 @@ pub(crate) async fn issue_certificates(
         .any(|pod| connection(pod).tls.is_some_and(|tls| tls.ca == server));
 
     let mut secrets = ManagedSecrets::read(&apis.client, view.spec()).await?;
-    secrets.sync(dns_names, is_serving, now()).await?;
+    secrets.sync(names, is_serving, view.role(), now()).await?;
     Ok(secrets.stored)
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use druid_api::conditions::{Kind, Truth, find};
+use druid_operator_core::etcds::sharing::Role;
 use druid_operator_core::ops_task::TaskFailure;
 use druid_operator_core::render::Spec;
 use k8s_openapi::api::core::v1::Pod;
@@ -15,6 +16,11 @@ impl Cluster {
         &self,
     ) -> Result<(Spec, Option<BTreeMap<String, Pod>>), TaskFailure> {
         let etcd = self.etcd().await?;
+        if Role::of(&etcd).is_shared() {
+            let why = "the other Etcd of the move would not trust the new CAs; finish or roll back the move first";
+            return Err(TaskFailure::CaRotationRefused(why.to_owned()));
+        }
+
         let (spec, objects) = self.objects(&etcd).await?;
         let grants = self
             .apis

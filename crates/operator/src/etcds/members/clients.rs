@@ -82,17 +82,28 @@ pub(crate) async fn certificates(
         let found = pair(apis, namespace, &tls).await;
         all.pairs.insert(tls, found.map_err(Arc::new));
     }
-    if let Some(auth) = &spec.auth {
-        for (user, at) in auth.passwords() {
-            let found = secret(apis, namespace, &at.secret)
-                .await
-                .and_then(|it| value(&it, &at.secret, &at.key));
-            if let Ok(Ok(password)) = found.map(Password::parse) {
-                all.passwords.push((user.to_owned(), password));
-            }
+    all.passwords = passwords(apis, spec).await;
+    all
+}
+
+/// Returns the usable passwords of `spec.auth`.
+async fn passwords(apis: &Apis, spec: &Spec) -> Credentials {
+    let mut passwords = Credentials::new();
+    for (user, at) in spec.auth.iter().flat_map(|auth| auth.passwords()) {
+        let found = secret(apis, &spec.identity.namespace, &at.secret)
+            .await
+            .and_then(|it| value(&it, &at.secret, &at.key));
+        if let Ok(Ok(password)) = found.map(Password::parse) {
+            passwords.push((user.to_owned(), password));
         }
     }
-    all
+    passwords
+}
+
+/// Returns the login for members of a source cluster, which has the same users as the Etcd's own members.
+pub(crate) async fn login(apis: &Apis, spec: &Spec) -> Option<Login> {
+    let passwords = passwords(apis, spec).await;
+    (!passwords.is_empty()).then(|| passwords.into())
 }
 
 /// Returns the TLS configuration for members of a source cluster, using the certificates of the Etcd's own sidecars.

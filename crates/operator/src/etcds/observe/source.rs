@@ -3,7 +3,7 @@
 
 use druid_api::{Etcd, names};
 use druid_etcd::observe::Survey;
-use druid_etcd::{Client, TlsConfig};
+use druid_etcd::{Client, Login, TlsConfig};
 use druid_operator_core::etcds::join::may_announce;
 use druid_operator_core::render::Spec;
 use druid_upgrade::etcd::cluster::{Answer, Observation, Process};
@@ -16,10 +16,11 @@ use kube::core::DeserializeGuard;
 use super::view::EtcdView;
 use crate::etcds::Context;
 use crate::etcds::apis::Apis;
-use crate::etcds::members::clients::{MemberClients, NoClient, client_tls};
+use crate::etcds::members::clients::{MemberClients, NoClient, client_tls, login};
 use crate::relay::MemberClient;
 use crate::request::{ApiError, with_timeout};
 use crate::store::api;
+use crate::tls::secrets::{ManagedSecrets, SecretsError};
 
 /// The maximum length of `clientEndpoints`.
 const MAX_URLS: usize = 10;
@@ -46,6 +47,21 @@ pub(crate) async fn local_source(
         }
     }
     Ok(None)
+}
+
+/// Returns whether the target's managed CAs are those of the source. An unusable Secret counts as a difference.
+pub(crate) async fn has_cas_of_source(
+    apis: &Apis,
+    target: &Spec,
+    source: &Spec,
+) -> Result<bool, ApiError> {
+    let own = ManagedSecrets::read(&apis.client, target).await;
+    let other = ManagedSecrets::read(&apis.client, source).await;
+    match (own, other) {
+        (Ok(own), Ok(other)) => Ok(own.has_same_cas(&other)),
+        (Err(SecretsError::Api(error)), _) | (_, Err(SecretsError::Api(error))) => Err(error),
+        (Err(_), _) | (_, Err(_)) => Ok(false),
+    }
 }
 
 /// Queries the endpoints in the spec. The results use the URL as the member name.
@@ -110,12 +126,16 @@ pub(super) fn add_source_process(seen: &mut Observation, member: MemberName) {
 
 async fn survey_urls(context: &Context, spec: &Spec, urls: &[String]) -> (MemberClients, Survey) {
     let tls = client_tls(&context.apis, spec).await;
+    let login = login(&context.apis, spec).await;
 
     let mut clients = Vec::new();
     let mut unusable = Vec::new();
     for url in urls.iter().take(MAX_URLS) {
         let name = MemberName(url.clone());
-        match tls.as_ref().map(|tls| client_for(url, tls.as_ref())) {
+        match tls
+            .as_ref()
+            .map(|tls| client_for(url, tls.as_ref(), login.as_ref()))
+        {
             Ok(Ok(client)) => clients.push((name, client)),
             Ok(Err(error)) => unusable.push((name, Answer::Silent(error.to_string()))),
             Err(error) => unusable.push((name, Answer::Silent(error.to_string()))),
@@ -127,6 +147,10 @@ async fn survey_urls(context: &Context, spec: &Spec, urls: &[String]) -> (Member
     (clients, survey)
 }
 
-fn client_for(url: &str, tls: Option<&TlsConfig>) -> Result<MemberClient, NoClient> {
-    Ok(Client::new(url.parse()?, tls)?.into())
+fn client_for(
+    url: &str,
+    tls: Option<&TlsConfig>,
+    login: Option<&Login>,
+) -> Result<MemberClient, NoClient> {
+    Ok(Client::new(url.parse()?, tls)?.with_login(login).into())
 }

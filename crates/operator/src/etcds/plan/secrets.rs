@@ -75,6 +75,12 @@ pub(crate) fn host_paths(view: &EtcdView<'_>, secrets: &Secrets) -> HostPaths {
 /// Describes the first value of `spec.auth` that is unusable, with the remedy.
 pub(crate) fn unusable_auth_secret(spec: &Spec, secrets: &Secrets) -> Option<String> {
     let auth = spec.auth.as_ref()?;
+    if !spec.source.is_empty() && !secrets.contains_key(&auth.own.secret) {
+        return Some(format!(
+            "Secret {} does not exist; copy druid's password from the source (docs/reference/move.md#shared-secrets)",
+            auth.own.secret
+        ));
+    }
     for (_, location) in auth.passwords() {
         if let Err(defect) = Password::parse(value_at(secrets, location).to_vec()) {
             return Some(describe_defect(secrets, location, defect));

@@ -2,6 +2,7 @@
 //! Etcd is prepared for them. The pods then start on the source's minor version.
 
 use druid_api::conditions::{Kind, find};
+use druid_api::{Etcd, ManagedSecret};
 use druid_common::clock::now;
 use druid_operator_core::etcds::effective_spec;
 use druid_operator_core::etcds::join::{self, Refusal};
@@ -15,7 +16,7 @@ use crate::etcds::apis::Apis;
 use crate::etcds::desired::DesiredEtcd;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::observer::Observer;
-use crate::etcds::observe::source::{local_source, survey_source};
+use crate::etcds::observe::source::{has_cas_of_source, local_source, survey_source};
 use crate::etcds::observe::tasks::task_claims;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::progress::Progress;
@@ -52,6 +53,12 @@ pub(super) async fn prepare_join(
 
     let mut revisions = view.revisions.clone();
     if !has_passed_check(&view) {
+        if let Err(refusal) = check_credentials(apis, spec, local.as_ref()).await?
+            && !may_resume(apis, spec, &refusal, local.as_ref()).await?
+        {
+            return Ok(Some(refusal));
+        }
+
         let survey = survey_source(context, spec).await;
         if let Some((_, status)) = survey.etcd.answers().next()
             && let Some(version) = own_version(&view, status.version)
@@ -59,11 +66,10 @@ pub(super) async fn prepare_join(
             revisions.note("source", MemberTemplate::plain(version), std::iter::empty());
         }
 
-        if let Err(refusal) = check_members(&view, survey) {
-            let may_resume = refusal.allows_resuming(local.as_ref().map(Role::of));
-            if !may_resume || !has_claims(apis, spec).await? {
-                return Ok(Some(refusal));
-            }
+        if let Err(refusal) = check_members(&view, survey)
+            && !may_resume(apis, spec, &refusal, local.as_ref()).await?
+        {
+            return Ok(Some(refusal));
         }
     }
     if progress.is_blocked() {
@@ -94,6 +100,34 @@ pub(super) async fn prepare_join(
     // The condition must exist before any pod does, because it prevents removing the source from the spec.
     writer.write_status(desired, observer, progress).await?;
     Ok(None)
+}
+
+/// Checks `spec.auth` and the managed CAs against the source. The outer error is that of a request.
+async fn check_credentials(
+    apis: &Apis,
+    spec: &Spec,
+    source: Option<&Etcd>,
+) -> Result<Result<(), Refusal>, ApiError> {
+    if let Some(source) = source
+        && spec.managed_tls.is_some()
+        && source.spec.has_managed_tls()
+        && let Ok(effective) = effective_spec(source, false)
+        && !has_cas_of_source(apis, spec, &effective.spec).await?
+    {
+        let secret = ManagedSecret::ca_name(&spec.identity.name);
+        return Ok(Err(Refusal::CaDiffers(secret)));
+    }
+    Ok(join::check_credentials(spec, source))
+}
+
+/// Returns whether the members start from their PVCs in spite of a refusal.
+async fn may_resume(
+    apis: &Apis,
+    spec: &Spec,
+    refusal: &Refusal,
+    source: Option<&Etcd>,
+) -> Result<bool, ApiError> {
+    Ok(refusal.allows_resuming(source.map(Role::of)) && has_claims(apis, spec).await?)
 }
 
 fn has_passed_check(view: &EtcdView<'_>) -> bool {

@@ -118,7 +118,7 @@ async fn read_secrets(
 
     if let Some(auth) = &view.spec().auth
         && !secrets.contains_key(&auth.own.secret)
-        && let Some(created) = create_password(apis, view.key, &auth.own).await?
+        && let Some(created) = create_password(apis, view, &auth.own).await?
     {
         secrets.insert(auth.own.secret.clone(), created);
     }

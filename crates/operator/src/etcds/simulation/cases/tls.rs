@@ -1,6 +1,8 @@
 //! Changed CA bundles, the Secrets of managed certificates, and users that have only certificates.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use druid_common::web::certificates::certificates;
+use druid_operator_core::tls::managed::secret_labels;
 use druid_upgrade::etcd::cluster::Answered;
 use druid_upgrade::etcd::version::Version;
 use http::Method;
@@ -188,5 +190,114 @@ fn upgrade_with_authentication_waits_until_no_user_has_a_password() {
         simulation.cluster().has_passwords = Answered::Known(false);
         simulation.wait(150).await;
         assert_eq!(simulation.versions("b"), [Version::new(3, 5, 34)]);
+    });
+}
+
+/// Creates the Etcd `c`, which joins `b` with managed certificates.
+fn create_target(it: &Simulation, mut spec: Value) {
+    spec["replicas"] = json!(1);
+    spec["etcd"] = json!({ "bootstrapWithExistingCluster": {
+        "clientEndpoints": ["https://b-client:2379"],
+        "members": [{ "name": "b-0", "peerUrls": ["https://b-0.b-peer.n.svc:2380"] }],
+    } });
+    spec["tls"] = json!({ "managed": true, "clientCommonName": "b-client-tls" });
+    it.create("c", spec);
+}
+
+fn copy_cas(it: &Simulation, source: &str) {
+    let copy = json!({
+        "metadata": { "labels": secret_labels("c") },
+        "data": it.get("secrets", &format!("{source}-ca-keys"))["data"],
+    });
+    remove(it, "secrets", "c-ca-keys");
+    let key = ("secrets".to_owned(), "c-ca-keys".to_owned());
+    it.cluster().server.put(key, copy, it.now);
+}
+
+fn has_common_name(it: &Simulation, secret: &str, name: &str) -> bool {
+    let chain = certificates(read(it, secret, "tls.crt").as_bytes()).unwrap();
+    chain[0]
+        .windows(name.len())
+        .any(|bytes| bytes == name.as_bytes())
+}
+
+#[test]
+fn target_of_a_move_uses_only_the_copied_cas_of_its_source() {
+    case(true, async |it| {
+        it.edit(0, |etcd| etcd["spec"]["tls"] = json!({ "managed": true }));
+        manage(it, json!({ "managed": true })).await;
+        create_target(it, json!({}));
+        it.wait(10).await;
+        assert!(
+            it.errors("c").contains("copy the CAs of the source"),
+            "{}",
+            it.errors("c")
+        );
+        assert_eq!(it.get("secrets", "c-ca-keys"), Value::Null);
+
+        copy_cas(it, "a");
+        it.restart();
+        it.wait(30).await;
+        assert!(
+            it.errors("c").contains("SourceCaDiffers"),
+            "{}",
+            it.errors("c")
+        );
+        assert_eq!(it.get("statefulsets", "c"), Value::Null);
+
+        copy_cas(it, "b");
+        it.restart();
+        it.wait(30).await;
+        assert!(
+            !it.errors("c").contains("SourceCaDiffers"),
+            "{}",
+            it.errors("c")
+        );
+        for leaf in ["client-tls", "peer-tls", "server-tls"] {
+            let [source, target] =
+                ["b", "c"].map(|etcd| read(it, &format!("{etcd}-{leaf}"), "ca.crt"));
+            assert_eq!(source, target);
+        }
+        assert!(has_common_name(it, "c-client-tls", "b-client-tls"));
+    });
+}
+
+#[test]
+fn target_of_a_move_gets_no_generated_password() {
+    case(true, async |it| {
+        manage(it, json!({ "managed": true })).await;
+        copy_cas(it, "b");
+        create_target(
+            it,
+            json!({ "auth": { "rootPasswordSecretRef": { "name": "root" } } }),
+        );
+        it.wait(10).await;
+
+        let errors = it.errors("c");
+        assert!(
+            errors.contains("copy druid's password") && errors.contains("SourceLacksSetting"),
+            "{errors}"
+        );
+        assert_eq!(it.get("secrets", "c-druid-system"), Value::Null);
+    });
+}
+
+#[test]
+fn another_common_name_replaces_only_the_certificate_of_applications() {
+    case(true, async |it| {
+        manage(it, json!({ "managed": true })).await;
+        let (members, server) = (it.members("b"), it.get("secrets", "b-server-tls"));
+        // Earlier versions have written this value, and their certificates must not be replaced.
+        let annotations = it.get("secrets", "b-client-tls")["metadata"]["annotations"].take();
+        assert_eq!(annotations["druid.gardener.cloud/issued-for"], "");
+
+        manage(
+            it,
+            json!({ "managed": true, "clientCommonName": "old-client-tls" }),
+        )
+        .await;
+        assert!(has_common_name(it, "b-client-tls", "old-client-tls"));
+        assert_eq!(it.get("secrets", "b-server-tls"), server);
+        assert_eq!(it.members("b"), members);
     });
 }
