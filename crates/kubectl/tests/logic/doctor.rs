@@ -852,6 +852,31 @@ fn certificate_severity_rises_toward_expiry() {
 }
 
 #[test]
+fn rotation_is_advised_only_for_a_managed_ca_that_is_still_valid() {
+    let mut managed = etcd();
+    managed["spec"]["tls"] = json!({ "managed": true });
+    (managed["spec"]["etcd"], managed["spec"]["backup"]["tls"]) = (json!({}), Value::Null);
+
+    for (key, seconds_left, advice) in [
+        ("ca.crt", 5, "rotate-ca"),
+        ("ca.crt", -5, "spec.replicas"),
+        ("tls.crt", -5, "status.lastErrors"),
+    ] {
+        let seen = DoctorInputs {
+            etcd: managed.clone().into(),
+            certificates: vec![certificate("main-server-tls", key, ago(-seconds_left))],
+            ..healthy()
+        };
+        let report = diagnose(&seen, now());
+        assert!(
+            commands(&report)[0].contains(advice),
+            "{:?}",
+            commands(&report)
+        );
+    }
+}
+
+#[test]
 fn failed_task_is_reported_until_the_same_operation_succeeds() {
     let of = |tasks: Value| {
         let mut seen = healthy();

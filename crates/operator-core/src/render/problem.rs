@@ -196,6 +196,9 @@ pub enum SpecError {
     /// The keys of the managed CAs are unavailable. The issued certificates work until they expire.
     #[error("managed certificates cannot be renewed: {cause}")]
     ManagedCaLost { cause: String },
+    /// The managed CAs have expired, and members still use them. The operator replaces them once no pod is ready.
+    #[error("the managed CAs have expired, so new connections fail")]
+    ManagedCaExpired,
     /// A referenced Secret does not exist.
     #[error("Secret `{name}`, referenced by {field}, does not exist")]
     SecretMissing { field: &'static str, name: String },
@@ -312,9 +315,10 @@ impl SpecError {
             | Self::ElectionTimeout { .. } => "spec.etcd.config",
             Self::DnsName { .. } => "spec.tls.dnsNames",
             Self::AuthRemoved => "spec.auth",
-            Self::ManagedTlsRemoved | Self::PeerCaReplaced | Self::ManagedCaLost { .. } => {
-                "spec.tls.managed"
-            }
+            Self::ManagedTlsRemoved
+            | Self::PeerCaReplaced
+            | Self::ManagedCaLost { .. }
+            | Self::ManagedCaExpired => "spec.tls.managed",
             Self::SameStore => "spec.backup.store.prefix",
             Self::SameSecondaryStore => "spec.backup.secondaryStore.prefix",
             Self::Recipient { .. } => "spec.backup.encryption.recipients",
@@ -374,6 +378,7 @@ impl Diagnostic for SpecError {
             Self::AuthRemoved => "AuthRemoved",
             Self::PeerCaReplaced => "PeerCaReplaced",
             Self::ManagedCaLost { .. } => "ManagedCaLost",
+            Self::ManagedCaExpired => "ManagedCaExpired",
             Self::SameStore => "SameStore",
             Self::SameSecondaryStore => "SameSecondaryStore",
             Self::KmsKey { .. } => "KmsKey",
@@ -448,6 +453,7 @@ impl Diagnostic for SpecError {
             Self::ManagedTlsRemoved => "set it to true, or to false to disable it; both need druid's CRDs".to_owned(),
             Self::PeerCaReplaced => "revert the change, and first disable peer TLS or hibernate the Etcd".to_owned(),
             Self::ManagedCaLost { .. } => "restore the Secret, or remove it and run kubectl druid rotate-ca".to_owned(),
+            Self::ManagedCaExpired => "set spec.replicas to 0, wait until the pods are gone, and set it back; the operator then creates new CAs, and applications must reload their Secret".to_owned(),
             Self::SameStore => "set spec.backup.store.prefix to an unused prefix".to_owned(),
             Self::SameSecondaryStore => "use another bucket for the secondary store".to_owned(),
             Self::KmsKey { field } => format!("remove {field}, and configure the bucket's default encryption"),

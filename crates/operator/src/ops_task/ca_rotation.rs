@@ -8,8 +8,9 @@ use druid_api::{ManagedSecret, TaskResult, Time};
 use druid_common::clock::now;
 use druid_operator_core::etcds::{endpoint, ready};
 use druid_operator_core::ops_task::{TaskFailure, TaskOutput};
-use druid_operator_core::render::Spec;
+use druid_operator_core::render::{Spec, SpecError};
 use druid_operator_core::tls::rotation::{Phase, Step};
+use druid_upgrade::problem::Diagnostic as _;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::time::timeout_at;
@@ -64,6 +65,10 @@ impl Operation for Work<'_> {
             Ok((spec, _)) if spec.replicas == 0 => {
                 return Err(self.failure("the Etcd is hibernated"));
             }
+            Ok((spec, _)) if Box::pin(self.has_expired_ca(&spec)).await => {
+                let why = SpecError::ManagedCaExpired.with_remedy();
+                return Err(TaskFailure::CaRotationRefused(why));
+            }
             Ok((spec, pods)) => Box::pin(self.advance(&spec, pods)).await,
             Err(failure) if failure.is_transient() => Err(failure.into()),
             Err(failure) => return Err(failure),
@@ -92,6 +97,12 @@ impl Operation for Work<'_> {
 }
 
 impl Work<'_> {
+    /// Returns false if the Secrets are unreadable, which [`Self::advance`] reports.
+    async fn has_expired_ca(&self, spec: &Spec) -> bool {
+        let secrets = ManagedSecrets::read(&self.task.apis.client, spec).await;
+        secrets.is_ok_and(|secrets| secrets.has_expired_ca(now()))
+    }
+
     /// Executes the next step, and returns it.
     async fn advance(
         &mut self,

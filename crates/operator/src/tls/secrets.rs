@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use druid_api::{ManagedSecret, names};
+use druid_common::expiry::expiry;
 use druid_common::web::certificates::{certificates, key, provider};
 use druid_operator_core::etcds::sharing::Role;
 use druid_operator_core::render::{Identity, ManagedNames, Spec, TLS_CERTIFICATE};
@@ -15,7 +16,7 @@ use druid_operator_core::tls::managed::{
 };
 use druid_operator_core::tls::rotation::{Generation, Phase, Rotation};
 use druid_sidecar_core::auth::OWN_USER;
-use druid_util::certificate::not_after;
+use druid_util::certificate::{CertificateUsage, not_after};
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -62,6 +63,8 @@ pub(crate) enum SecretsError {
     CaNotCopied(String),
     #[error("Secret {0} is damaged, or does not hold the CAs that the members trust")]
     CaUnusable(String),
+    #[error("the managed CAs have expired")]
+    CaExpired,
     #[error("cannot generate a certificate: {0}")]
     Generate(#[from] rcgen::Error),
 }
@@ -125,17 +128,45 @@ impl<'a> ManagedSecrets<'a> {
             if are_cas_in_use || !self.stored.is_empty() {
                 return Err(SecretsError::CaMissing(self.ca_name()));
             }
-            let mut secret = self.ca_secret();
-            generate_cas(&mut secret, Generation::Current, now)?;
-            self.write(secret).await?;
+            self.write_new_cas(now).await?;
         }
         if is_serving && self.has_unrelated_cas() {
             return Err(self.unusable());
         }
+
+        // A rotation needs working connections, so it cannot replace an expired CA.
+        if self.has_expired_ca(now) {
+            if are_cas_in_use {
+                return Err(SecretsError::CaExpired);
+            }
+            self.write_new_cas(now).await?;
+        }
+
         for secret in self.outdated(names, now)? {
             self.write(secret).await?;
         }
         Ok(())
+    }
+
+    /// Replaces the content of the CA Secret, including an unfinished rotation.
+    async fn write_new_cas(&mut self, now: Timestamp) -> Result<(), SecretsError> {
+        let mut secret = self.ca_secret();
+        secret.data = None;
+        generate_cas(&mut secret, Generation::Current, now)?;
+        self.write(secret).await
+    }
+
+    /// Returns whether a CA that signs the current certificates has expired. A damaged CA does not count.
+    pub(crate) fn has_expired_ca(&self, now: Timestamp) -> bool {
+        let Ok(rotation) = self.rotation() else {
+            return false;
+        };
+
+        let secret = self.ca_secret();
+        ONE_PER_CA.into_iter().any(|leaf| {
+            let [certificate, _] = ca_keys(leaf, rotation.phase.signer());
+            expiry(&secret, &certificate, CertificateUsage::Trust).is_some_and(|at| at <= now)
+        })
     }
 
     /// Returns the new content of each leaf Secret that needs a write.

@@ -135,7 +135,7 @@ pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
             now,
         });
     }
-    judge.conclude(&mut report);
+    judge.conclude(&mut report, in_effect);
     report
 }
 
@@ -809,7 +809,7 @@ impl Judge {
         }
     }
 
-    fn conclude(mut self, report: &mut Report) {
+    fn conclude(mut self, report: &mut Report, in_effect: &Etcd) {
         self.found.sort_by_key(|(finding, _)| {
             // A stall is only the symptom of any other problem.
             let is_stall = matches!(finding, Finding::Stalled(_));
@@ -819,6 +819,7 @@ impl Judge {
         let of = Target {
             namespace: &report.namespace,
             name: &report.name,
+            has_managed_tls: in_effect.spec.has_managed_tls(),
         };
         let diagnoses = |(finding, how): (Finding, EvidenceSource)| Diagnosis {
             code: finding.code(),

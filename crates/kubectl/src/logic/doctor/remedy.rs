@@ -5,6 +5,7 @@ use druid_api::own_fields::INSTALL_CRDS;
 use druid_backup_core::timeline::TimelineId;
 use druid_operator_core::ops_task::{CompactionTarget, Maintenance};
 use druid_operator_core::pods::PodProblem;
+use druid_operator_core::render::{SpecError, TLS_CERTIFICATE};
 use druid_sidecar_core::recovery::{INSTRUCTION, Order, REPORT};
 use druid_upgrade::etcd::cluster::AlarmKind;
 use druid_upgrade::etcd::links::LINK_REMEDY;
@@ -29,6 +30,7 @@ pub struct Act {
 pub(super) struct Target<'a> {
     pub(super) namespace: &'a str,
     pub(super) name: &'a str,
+    pub(super) has_managed_tls: bool,
 }
 
 pub(crate) fn run(say: &str, command: String) -> Act {
@@ -89,7 +91,9 @@ fn start_operator(namespace: &str, lease: &str) -> Vec<Act> {
 impl Target<'_> {
     /// Formats `kubectl druid VERB NAME -n NAMESPACE FLAGS`.
     fn druid(self, verb: &str, flags: &str) -> String {
-        let Self { namespace, name } = self;
+        let Self {
+            namespace, name, ..
+        } = self;
         let command = format!("kubectl druid {verb} {name} -n {namespace} {flags}");
         command.trim_end().to_owned()
     }
@@ -121,7 +125,9 @@ impl Target<'_> {
     }
 
     fn corrupt_data_replaced(self) -> Vec<Act> {
-        let Self { namespace, name } = self;
+        let Self {
+            namespace, name, ..
+        } = self;
         vec![
             only("check the member's disk and node for hardware errors"),
             run(
@@ -191,7 +197,9 @@ impl Target<'_> {
     }
 
     fn replace(self, say: &str, pod: &str) -> Act {
-        let Self { namespace, name } = self;
+        let Self {
+            namespace, name, ..
+        } = self;
         run(
             say,
             format!("kubectl druid replace {name} {pod} -n {namespace} --wait"),
@@ -377,8 +385,30 @@ impl Target<'_> {
         ));
         vec![run(
             "renew the certificate in the same Secret; pods reload a certificate, and a changed CA bundle triggers a \
-             rolling restart. With spec.tls.managed, renew a CA with kubectl druid rotate-ca. To find the issuer",
+             rolling restart. To find the issuer",
             format!("{read} | base64 -d | openssl x509 -noout -issuer -enddate"),
+        )]
+    }
+
+    fn managed_certificate(self) -> Vec<Act> {
+        vec![
+            run(
+                "the operator replaces this certificate unless its CA is lost or has expired; read its errors",
+                self.edit("status.lastErrors", "get -o yaml"),
+            ),
+            operator(),
+        ]
+    }
+
+    /// A rotation needs working connections, so it must precede the expiry.
+    fn managed_ca(self, has_expired: bool) -> Vec<Act> {
+        if has_expired {
+            let say = SpecError::ManagedCaExpired.remedy();
+            return vec![run(&say, self.edit("spec.replicas", "edit"))];
+        }
+        vec![run(
+            "rotate the CAs before they expire; applications must reload their Secret twice",
+            self.druid("rotate-ca", "--wait"),
         )]
     }
 
@@ -534,7 +564,9 @@ impl Target<'_> {
     }
 
     fn usage(self) -> Act {
-        let Self { namespace, name } = self;
+        let Self {
+            namespace, name, ..
+        } = self;
         run(
             "if the Etcd has backups, show which keys fill the database",
             format!("kubectl druid usage {namespace}/{name}"),
@@ -593,6 +625,11 @@ impl Finding {
                 of.quota(),
                 of.usage(),
             ],
+            Self::CertificateExpired { key, .. } if of.has_managed_tls && key != TLS_CERTIFICATE => of.managed_ca(true),
+            Self::CertificateExpires { key, .. } if of.has_managed_tls && key != TLS_CERTIFICATE => of.managed_ca(false),
+            Self::CertificateExpired { .. } | Self::CertificateExpires { .. } | Self::NoCertificate { .. } if of.has_managed_tls => {
+                of.managed_certificate()
+            }
             Self::CertificateExpired { secret, key, .. }
             | Self::CertificateExpires { secret, key, .. }
             | Self::NoCertificate { secret, key } => of.certificate(secret, key),

@@ -97,6 +97,7 @@ async fn read_secrets(
     match issue_certificates(apis, view).await {
         Ok(issued) => secrets = issued,
         Err(SecretsError::Api(error)) => return Err(error),
+        Err(SecretsError::CaExpired) => result.spec_errors.push(SpecError::ManagedCaExpired),
         // The issued certificates still work.
         Err(error @ (SecretsError::CaMissing(_) | SecretsError::CaUnusable(_))) => {
             result.spec_errors.push(SpecError::ManagedCaLost {

@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use druid_common::web::certificates::certificates;
-use druid_operator_core::tls::managed::secret_labels;
+use druid_operator_core::tls::managed::{CA_VALIDITY, secret_labels};
 use druid_upgrade::etcd::cluster::Answered;
 use druid_upgrade::etcd::version::Version;
 use http::Method;
@@ -169,6 +169,32 @@ fn leaves_are_renewed_during_hibernation_and_before_resuming() {
         }
         assert_eq!(it.get("secrets", "b-ca-keys"), ca);
         assert_eq!(it.versions("b").len(), 1);
+    });
+}
+
+#[test]
+fn expired_cas_are_reported_while_members_serve_and_replaced_when_they_stop() {
+    case(true, async |it| {
+        manage(it, json!({ "managed": true })).await;
+        let bundles = |it: &Simulation| LEAVES.map(|name| read(it, name, "ca.crt"));
+        let expired = bundles(it);
+
+        it.now += CA_VALIDITY;
+        it.restart();
+        it.wait(30).await;
+        assert!(
+            it.errors("b").contains("the managed CAs have expired"),
+            "{}",
+            it.errors("b")
+        );
+        assert_eq!(bundles(it), expired);
+
+        for replicas in [0, 1] {
+            it.replicas(1, replicas);
+            it.wait(60).await;
+        }
+        assert!(bundles(it).iter().all(|bundle| !expired.contains(bundle)));
+        assert_eq!(it.operation("b")["state"], "Succeeded");
     });
 }
 
