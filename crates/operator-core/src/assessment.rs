@@ -25,6 +25,7 @@ use druid_backup_core::catalog::Catalog;
 use druid_upgrade::etcd::cluster::{Answer, ClusterState};
 use druid_upgrade::etcd::member::MemberName;
 
+pub(crate) use self::activity::MOVE_SOURCE;
 pub use self::activity::{Explanation, RunningTask};
 pub use self::backups::{BACKUP_FAILED, Backup, BackupHealth, BackupPlan, SnapshotLease};
 pub use self::members::{Member, MemberReason, MemberState};

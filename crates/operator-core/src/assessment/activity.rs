@@ -23,6 +23,9 @@ use crate::pods::PodProblem;
 /// Each new pod restarts the update's own timeout, so a pod that is deleted repeatedly would never exceed it.
 const MAX_RESTART_TIME: SignedDuration = SignedDuration::from_mins(5);
 
+/// The reason of the condition `ClusterShared` on the source of a move.
+pub(crate) const MOVE_SOURCE: &str = "MoveSource";
+
 /// A task that is in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunningTask {
@@ -216,6 +219,12 @@ impl Absence<'_> {
     }
 
     fn by_start(&self) -> Option<Explanation> {
+        // The operator starts no member of a move's source, whose reconcile can wait for the move without a deadline.
+        let shared = find(self.evidence.status, Kind::ClusterShared);
+        if shared.is_some_and(|condition| condition.reason == MOVE_SOURCE) {
+            return None;
+        }
+
         let pod = self.evidence.pods?.get(&self.member.pod);
         let is_new = pod.is_none_or(|pod| !pod.has_been_ready || pod.is_terminating);
         (is_new && self.is_reconciling()).then_some(Explanation::Start)

@@ -12,6 +12,7 @@ use druid_api::conditions::{Finding, Kind, Truth, find, merge};
 use druid_api::{Etcd, EtcdStatus, names};
 use jiff::Timestamp;
 
+use crate::assessment::MOVE_SOURCE;
 use crate::render::Source;
 
 pub mod marks;
@@ -66,7 +67,7 @@ impl Role {
         match self {
             Self::Alone => "",
             Self::Target => "MoveTarget",
-            Self::Source => "MoveSource",
+            Self::Source => MOVE_SOURCE,
             Self::StoppedSource => "MoveSourceStopped",
             Self::Retired => "Retired",
         }

@@ -1,8 +1,10 @@
 //! Reports an outage and the absent members, as the assessment has found them.
 
 use druid_api::EtcdStatus;
+use druid_api::conditions::{self, Kind};
 use druid_operator_core::assessed::Assessed;
 use druid_operator_core::assessment::{Explanation, Member, MemberReason, Service};
+use druid_operator_core::etcds::sharing::Role;
 use druid_operator_core::pods::PodProblem;
 use druid_operator_core::status::{Lookup, not_started, recommends_recovery};
 use druid_upgrade::etcd::cluster::Answered;
@@ -29,6 +31,7 @@ impl Availability<'_> {
             .map(|finding| (finding, evidence.clone()))
             .collect();
 
+        findings.extend(self.move_in_progress());
         findings.extend(self.blocked_joins());
         for member in self.members() {
             findings.extend(self.unexplained_absence(member));
@@ -60,8 +63,21 @@ impl Availability<'_> {
         &self.assessed.assessment.members
     }
 
+    fn is_shared(&self) -> bool {
+        Role::recorded(Some(self.status)).is_shared()
+    }
+
     fn service(&self) -> Service {
         self.assessed.assessment.service
+    }
+
+    fn move_in_progress(&self) -> Option<(Finding, EvidenceSource)> {
+        if !self.is_shared() {
+            return None;
+        }
+        let condition = conditions::find(self.status, Kind::ClusterShared)?;
+        let evidence = EvidenceSource::condition(Kind::ClusterShared, condition);
+        Some((Finding::ClusterShared(condition.message.clone()), evidence))
     }
 
     fn outage(&self) -> Option<Finding> {
@@ -90,7 +106,7 @@ impl Availability<'_> {
         let are_tasks_known = !matches!(self.observed.tasks, Lookup::Unknown(_));
         // The operator rejects the recovery of a single member, which restores its backup automatically.
         let may_recover = are_tasks_known
-            && self.members().len() > 1
+            && (self.members().len() > 1 || self.is_shared())
             && down.iter().any(|member| self.is_data_unavailable(member));
 
         Finding::QuorumLost {
@@ -98,6 +114,7 @@ impl Availability<'_> {
             down: down.iter().map(|member| self.absent_pod(member)).collect(),
             running_task: tasks::running_recovery(&self.report.tasks),
             may_recover,
+            is_shared: self.is_shared(),
         }
     }
 
@@ -194,7 +211,7 @@ impl Availability<'_> {
             why: self.shown(member).and_then(|shown| shown.why.clone()),
             pod,
             down: self.members().iter().filter(is_down).count(),
-            members: self.members().len(),
+            members: (!self.is_shared()).then_some(self.members().len()),
             responds: member.responds,
             is_replaceable: self.is_replaceable(member),
         };

@@ -85,9 +85,8 @@ fn until(at: Option<&Time>) -> String {
 pub enum Finding {
     /// Too few members are up for a quorum, so reads and writes fail.
     #[error(
-        "quorum is lost: reads and writes fail; {} of {wanted} members up, {} needed{}{}",
-        wanted - down.len(),
-        wanted / 2 + 1,
+        "quorum is lost: reads and writes fail; {}{}{}",
+        missing_majority(*wanted, down.len(), *is_shared),
         listed("; down: ", down),
         stopping_task(running_task.as_deref())
     )]
@@ -99,6 +98,8 @@ pub enum Finding {
         running_task: Option<String>,
         /// Whether data is known to be lost or out of reach, so that `kubectl druid recover` applies.
         may_recover: bool,
+        /// Whether the members of another Etcd count for the quorum too.
+        is_shared: bool,
     },
     /// The CORRUPT alarm is active: the members' data is inconsistent.
     #[error("the CORRUPT alarm is active: the members' data is inconsistent")]
@@ -236,7 +237,8 @@ pub enum Finding {
         why: Option<String>,
         /// The number of members that are not serving, including this one.
         down: usize,
-        members: usize,
+        /// The size of the cluster, or `None` if another Etcd shares it.
+        members: Option<usize>,
         /// Whether etcd responds, and thus neither hangs nor is stopped.
         responds: bool,
         /// Whether `kubectl druid replace` applies.
@@ -387,6 +389,9 @@ pub enum Finding {
     /// No pod is ready, so the client Service has no endpoint. etcd may still have a quorum.
     #[error("no pod is ready, so reads and writes fail")]
     NoPodReady,
+    /// A move is in progress, so the cluster also depends on the members of another Etcd.
+    #[error("{0}")]
+    ClusterShared(String),
     /// The Etcd is being deleted.
     #[error("the Etcd is being deleted")]
     Deleting,
@@ -453,13 +458,30 @@ fn key_warning(holds_backup_key: bool) -> &'static str {
     }
 }
 
+/// The Etcd's own members say little about the quorum of a shared cluster.
+fn missing_majority(wanted: usize, down: usize, is_shared: bool) -> String {
+    if is_shared {
+        return "a move is in progress, so a majority of the members of both Etcds is needed"
+            .to_owned();
+    }
+    format!(
+        "{} of {wanted} members up, {} needed",
+        wanted - down,
+        wanted / 2 + 1
+    )
+}
+
 fn stopping_task(task: Option<&str>) -> String {
     task.map_or_else(String::new, |task| {
         format!("; EtcdOpsTask {task} is in progress, and stops all members")
     })
 }
 
-fn failure_tolerance(down: usize, members: usize) -> String {
+fn failure_tolerance(down: usize, members: Option<usize>) -> String {
+    let Some(members) = members else {
+        return "the quorum also depends on the other Etcd of the move".to_owned();
+    };
+
     let tolerated = members.saturating_sub(1) / 2;
     match tolerated.checked_sub(down) {
         // The quorum is reported separately, because it may be unknown, or the members may still be joining.
@@ -544,6 +566,7 @@ impl Finding {
             Self::CrdPrunesFields(_) => "CRDPrunesFields",
             Self::CertificateName { .. } => "CertificateName",
             Self::NoPodReady => "NoPodReady",
+            Self::ClusterShared(_) => "ClusterShared",
             Self::Deleting => "Deleting",
             Self::Suspended => "Suspended",
             Self::NotReconciled => "NotReconciled",
@@ -667,6 +690,7 @@ impl Finding {
             }
             | Self::OperationInProgress { .. }
             | Self::CrdPrunesFields(_)
+            | Self::ClusterShared(_)
             | Self::Deleting
             | Self::Suspended
             | Self::NotReconciled

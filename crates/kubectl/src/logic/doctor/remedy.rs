@@ -58,6 +58,10 @@ const WIDE_CREDENTIALS_REMEDY: &str =
 
 const EGRESS_REMEDY: &str = "allow egress from the member pods to the API server; see docs/reference/network.md#required-connections";
 
+const MOVE_REMEDY: &str = "finish or roll back the move, as in docs/guides/move.md; until then, restores and CA rotations \
+    are rejected, and only the Etcd that has the leader takes snapshots";
+const MOVE_RECOVERY: &str = "docs/reference/recovery-task.md#recovering-during-a-move";
+
 const CORRUPTION_RUNBOOK: &str = "docs/runbooks/corrupt-member.md";
 
 /// Returns the same remedy as the upgrade preflight.
@@ -364,6 +368,33 @@ impl Target<'_> {
         all
     }
 
+    /// `doctor` does not read the other Etcd, which may be in another Kubernetes cluster. The user must check it.
+    fn quorum_during_move(self, down: &[AbsentPod], may_recover: bool) -> Vec<Act> {
+        let mut all = vec![run(
+            "do not delete any PVC. First start the members of the other Etcd, which loses no data; if that Etcd was \
+             deleted and its PVCs exist, create it again with the same spec",
+            "kubectl get etcds --all-namespaces".to_owned(),
+        )];
+        // Without a quorum, the pods of intact members are not ready either.
+        let failed = down.iter().filter(|pod| pod.problem.is_some());
+        all.extend(failed.flat_map(|pod| self.repair_pod(pod)));
+
+        if may_recover {
+            all.push(run(
+                "only if both Etcds exist, and half of all members have permanently lost their data: recover both",
+                self.druid("recover", "--confirm --wait"),
+            ));
+        }
+        all.push(run(
+            &format!(
+                "only if the other Etcd is lost for good, and none of its members can run again: recover this Etcd \
+                 alone, and never both; see {MOVE_RECOVERY}"
+            ),
+            self.druid("recover", "--confirm --abandon-other-etcd --wait"),
+        ));
+        all
+    }
+
     /// Another recovery would only wait for the running task.
     fn quorum_during_task(self, down: &[AbsentPod]) -> Vec<Act> {
         let mut all = vec![self.follow_tasks("do not delete any pod or PVC; follow the task")];
@@ -612,6 +643,7 @@ impl Finding {
     pub(super) fn remedy(&self, of: Target<'_>) -> Vec<Act> {
         match self {
             Self::QuorumLost { down, running_task: Some(_), .. } => of.quorum_during_task(down),
+            Self::QuorumLost { down, may_recover, is_shared: true, .. } => of.quorum_during_move(down, *may_recover),
             Self::QuorumLost { down, may_recover, .. } => of.quorum(down, *may_recover),
             Self::MemberNotStarted(_) => vec![run("apply the reported remedy; if the pod runs, its sidecar logs have details", of.sidecar_logs())],
             Self::Corrupt => of.diverged(&["POD".to_owned()]),
@@ -699,6 +731,7 @@ impl Finding {
             Self::CrdPrunesFields(_) => vec![run("to use these fields, install druid's CRDs; gardenlet would revert that", INSTALL_CRDS.to_owned())],
             Self::CertificateName { .. } => vec![only("issue the certificate again with that DNS name, in the same Secret")],
             Self::NoPodReady => vec![run("find the cause", of.describe(&format!("-l {}={}", names::PART_OF, of.name))), run("if the pods run, read the logs of their sidecars", of.sidecar_logs())],
+            Self::ClusterShared(_) => vec![only(MOVE_REMEDY)],
             Self::Deleting => vec![only("if the deletion does not complete, check that the operator is running")],
             Self::Suspended => of.reconciliation("resume"),
             Self::NotReconciled => of.reconciliation("trigger"),

@@ -249,3 +249,47 @@ fn refused_spec_is_reported_and_the_spec_in_effect_is_checked() {
     let report = report(etcd, &[0, 1, 2].map(pod));
     assert_eq!(codes(&report), ["SpecProblem"]);
 }
+
+#[test]
+fn quorum_loss_during_a_move_names_the_other_etcd_and_the_recovery_without_it() {
+    let all_unready = [0, 1, 2].map(|ordinal| unready(ordinal, 500, 60));
+    for reason in ["MoveSource", "MoveTarget"] {
+        let seen = DoctorInputs {
+            etcd: with_condition("ClusterShared", "True", reason).into(),
+            pods: found(json!(all_unready)),
+            leases: found(leases([9000; 3], 10)),
+            ..healthy()
+        };
+        let report = diagnose(&seen, now());
+
+        let lost = &report.findings[0];
+        assert_eq!(lost.code, "QuorumLost");
+        assert!(lost.what.contains("both Etcds") && !lost.what.contains("of 3"));
+        let mut recoveries = commands(&report);
+        recoveries.retain(|command| command.contains("druid recover"));
+        assert!(matches!(recoveries[..], [only] if only.contains("--abandon-other-etcd")));
+    }
+}
+
+#[test]
+fn move_is_a_note_and_no_failure_tolerance_is_claimed_during_it() {
+    let moving = || with_condition("ClusterShared", "True", "MoveSource");
+    let intact = report(moving(), &[pod(0), pod(1), pod(2)]);
+    assert_eq!(codes(&intact), ["ClusterShared"]);
+    assert_eq!(intact.verdict, OverallHealth::Healthy);
+
+    let degraded = report(moving(), &[pod(0), pod(1), killed(2, "etcd", "Error")]);
+    assert_eq!(codes(&degraded), ["MemberDown", "ClusterShared"]);
+    assert!(!degraded.findings[0].what.contains("tolerate"));
+}
+
+#[test]
+fn reconcile_that_waits_for_a_move_explains_no_outage_of_the_source() {
+    let mut etcd = reconciling();
+    let conditions = etcd["status"]["conditions"].as_array_mut().unwrap();
+    conditions.push(condition("ClusterShared", "True", "MoveSource", ""));
+
+    let report = report(etcd, &[0, 1, 2].map(|ordinal| unready(ordinal, 500, 500)));
+    assert_eq!(report.verdict, OverallHealth::Action);
+    assert!(!codes(&report).contains(&"OperationInProgress"));
+}
