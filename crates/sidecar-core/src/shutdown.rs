@@ -22,7 +22,7 @@ pub const PROBE_FAILURE_THRESHOLD: u8 = 2;
 
 /// The time from kubelet's status update until every node routes around the pod. kube-proxy alone can take a second,
 /// its default `minSyncPeriod`. No API shows when all nodes are done.
-const PROPAGATION_SECONDS: u8 = 2;
+pub const PROPAGATION_SECONDS: u8 = 2;
 
 /// How long a member can get new connections through the client Service after `/readyz` has begun to fail.
 pub const SERVICE_REMOVAL_TIME: Duration = Duration::from_secs(

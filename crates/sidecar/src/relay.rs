@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::api::Api;
 use super::api_server::{ApiError, ApiServer};
 use super::leases::Leases;
-use super::out_of_service::OutOfService;
+use super::out_of_service::{OutOfService, leave_before_removal};
 
 /// The deadline for one request to the API server.
 const API_DEADLINE: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The watch is retried after this many reads.
 const POLLS_PER_WATCH: u32 = 15;
 
-/// Serves relayed requests until the future is dropped.
+/// Serves relayed requests, and follows the mark of a scale-in, until the future is dropped.
 pub(super) async fn serve(leases: Arc<Leases>, api: Arc<Api>) {
     let Some(server) = leases.api() else { return };
     let lease = loop {
@@ -46,12 +46,14 @@ pub(super) async fn serve(leases: Arc<Leases>, api: Arc<Api>) {
     };
     let (sender, annotations) = watch::channel(Annotations::new());
     let following = follow(server, &lease, sender, api.lease_uid.clone());
+    let database = api.clients.database.clone().unwrap_or_default();
+    let leaving = leave_before_removal(&database, annotations.clone());
     let worker = Worker {
         leases: Arc::clone(&leases),
         api,
         lease: lease.clone(),
     };
-    tokio::join!(following, respond(worker, annotations));
+    tokio::join!(following, leaving, respond(worker, annotations));
 }
 
 /// Publishes the annotations and the UID of the Lease whenever they change.

@@ -299,7 +299,7 @@ fn watch_volume(data_dir: &Path, probe: Arc<Probe>, stop_sender: mpsc::Sender<St
     let database = database_of(data_dir);
     std::thread::spawn(move || {
         while !fence_marker.exists() {
-            probe.set_defragmenting(OutOfService::is_requested(&database));
+            probe.set_out_of_service(OutOfService::is_requested(&database));
             std::thread::sleep(VOLUME_POLL_INTERVAL);
         }
         // A full queue already contains a stop request.

@@ -1,5 +1,7 @@
 //! Scaling in and out under write load.
 
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -21,6 +23,24 @@ fn scale(ns: &Namespace, members: usize) -> Duration {
     });
     assert_eq!(ns.pods("main").len(), members);
     since.elapsed()
+}
+
+/// Connects to the client Service repeatedly during an operation, and asserts that no connection is refused.
+fn without_refused_connections<T: Send>(ns: &Namespace, operation: impl FnOnce() -> T + Send) -> T {
+    let service = SocketAddr::new(ns.client("main"), 2379);
+    std::thread::scope(|scope| {
+        let running = scope.spawn(operation);
+        let mut refused = 0;
+        while !running.is_finished() {
+            let connected = TcpStream::connect_timeout(&service, Duration::from_secs(1));
+            if connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
+                refused += 1;
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        assert_eq!(refused, 0);
+        running.join().unwrap()
+    })
 }
 
 /// Returns the ordinals of the existing PVCs.
@@ -47,14 +67,14 @@ fn scaling_from_five_to_three_to_one_to_three_loses_no_write() {
     let before = ns.pods("main");
     fill(&Address::plain(ns.client("main")), OFFLOADED_BYTES);
     let writer = Writer::start(Address::plain(ns.client("main")));
-    let mut took = vec![scale(&ns, 3)];
+    let mut took = vec![without_refused_connections(&ns, || scale(&ns, 3))];
     assert_no_hash_in_etcd(&ns, "main");
     writer.await_more();
     assert_eq!(volumes(&ns), ["0", "1", "2", "3", "4"]);
     let deletes = json!({ "whenScaled": "Delete" });
     let deletes = json!({ "spec": { "persistentVolumeClaimRetentionPolicy": deletes } });
     ns.patch("main", &deletes);
-    took.push(scale(&ns, 1));
+    took.push(without_refused_connections(&ns, || scale(&ns, 1)));
     writer.await_more();
     // The remaining member is not restarted.
     assert_eq!(ns.pods("main")["main-0"], before["main-0"]);

@@ -24,12 +24,16 @@
 //! therefore marks the member Lease before it executes [`ScaleInStep::Remove`], and a sidecar with that mark does not join.
 //! This step marks only the Etcd's own Leases, not those of a source cluster.
 //!
+//! *The cluster changes while a member leaves the client Service.* Every reconcile of that [wait](ServiceExit) decides again.
+//!
 //! *Another activity stops a member.* The [arbiter](crate::arbiter) makes the scale-in wait for that activity.
 //!
 //! # Moves
 //!
 //! A move transfers a running cluster from one Etcd, the source, to another. It uses the same decision to remove the members
 //! of the source, or the Etcd's own members if the move is reversed.
+
+mod service_exit;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -39,6 +43,7 @@ use druid_upgrade::etcd::cluster::{
 };
 use druid_upgrade::etcd::member::{MemberId, MemberName};
 
+pub use self::service_exit::ServiceExit;
 use super::pace::Pace;
 use crate::arbiter::Claim;
 pub use crate::status::scale_in_blocker::ScaleInBlocker;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use druid_api as api;
 use druid_operator_core::etcds::image_check::Verdict;
 use druid_operator_core::etcds::in_place::Patchability;
+use druid_operator_core::etcds::scale_in::ServiceExit;
 use druid_operator_core::etcds::{Conflicts, RevisionHistory};
 use druid_operator_core::leases::LeaseClocks;
 use druid_operator_core::pod_blocker::PodBlocker;
@@ -125,6 +126,8 @@ impl WriterCache {
 pub(super) struct StepCaches {
     /// Set while the update strategy is switched to advance the current revision.
     pub(super) strategy_deadline: Option<Timestamp>,
+    /// The wait for the member that a scale-in removes next.
+    pub(super) service_exit: Option<Box<ServiceExit>>,
     pub(super) sync: SyncCache,
     pub(super) update: UpdateCache,
 }

@@ -177,9 +177,8 @@ async fn run_steps(
         writer.stage(StateChange::DataPolicy(policy));
     }
 
-    let reads = &mut caches.update.reads;
     let (scale_in, after) =
-        advance_scale_in(context, &desired, observer, &mut writer, reads, progress).await?;
+        advance_scale_in(context, &desired, observer, &mut writer, caches, progress).await?;
     progress.scale_in = &scale_in;
     let desired = match after {
         AfterScaleIn::Continue => desired,

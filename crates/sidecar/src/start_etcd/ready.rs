@@ -1,6 +1,6 @@
 //! The readiness probe: etcd is ready while it serves a periodic linearizable read. `/readyz` also fails while
-//! the member waits for authentication or for its links, is stopping or is being defragmented, which keeps it out of the
-//! client Service.
+//! the member waits for authentication or for its links, is stopping, or is being defragmented or removed, which keeps it
+//! out of the client Service.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(crate) struct Probe {
     ever: SetOnce<()>,
     has_passed_gate: AtomicBool,
     stopping: AtomicBool,
-    defragmenting: AtomicBool,
+    out_of_service: AtomicBool,
 }
 
 impl Probe {
@@ -61,7 +61,7 @@ impl Probe {
             ever: SetOnce::new(),
             has_passed_gate: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
-            defragmenting: AtomicBool::new(false),
+            out_of_service: AtomicBool::new(false),
         });
         tokio::spawn(watch(Arc::downgrade(&probe)));
         probe
@@ -90,16 +90,15 @@ impl Probe {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn set_defragmenting(&self, is_defragmenting: bool) {
-        self.defragmenting
-            .store(is_defragmenting, Ordering::Relaxed);
+    pub(crate) fn set_out_of_service(&self, is_requested: bool) {
+        self.out_of_service.store(is_requested, Ordering::Relaxed);
     }
 
     fn belongs_in_service(&self) -> bool {
         self.is_ready()
             && self.has_passed_gate.load(Ordering::Relaxed)
             && !self.stopping.load(Ordering::Relaxed)
-            && !self.defragmenting.load(Ordering::Relaxed)
+            && !self.out_of_service.load(Ordering::Relaxed)
     }
 
     /// Creates etcd clients with the current certificates.

@@ -20,28 +20,23 @@ use crate::object_key::ObjectKey;
 use crate::relay::MemberClient;
 use crate::request::ApiError;
 
-/// The result of one attempt to remove a member.
-pub(crate) enum Removal {
-    /// The next reconcile confirms the removal in the member list.
-    Accepted,
-    /// etcd rejects a removal shortly after members have connected, so a retry can succeed.
-    Failed,
+/// The result of [`mark_as_leaving`].
+pub(crate) enum LeaveMark {
+    New,
+    /// The Lease was already marked, or the member has none in this Etcd.
+    Unchanged,
     /// The member's Lease was deleted. The sync must recreate it before it can be marked.
     LeaseMissing,
 }
 
-/// Removes a member from etcd through the first of `clients`.
-///
-/// The member's Lease is marked first. A sidecar whose member is missing from the member list would otherwise add that
-/// member again.
-pub(crate) async fn remove_member(
-    context: &Context,
+/// Marks the Lease of a member that is about to be removed. Its sidecar then takes it out of the client Service, and does not
+/// add it to the cluster again.
+pub(crate) async fn mark_as_leaving(
+    apis: &Apis,
     view: &EtcdView<'_>,
     member: &Listed,
-    clients: &Members<MemberClient>,
-    grant: &StoredGrant,
-) -> Result<Removal, ApiError> {
-    let leases = member_leases(&context.apis, view).await?;
+) -> Result<LeaveMark, ApiError> {
+    let leases = member_leases(apis, view).await?;
     let needs_lease = view.desired.after_scale_in.is_some()
         && view.spec().members().any(|name| name == member.name.0);
     match leases
@@ -49,14 +44,32 @@ pub(crate) async fn remove_member(
         .find(|lease| lease.name_any() == member.name.0)
     {
         Some(lease) if !is_leaving(lease) => {
-            mark(&context.apis, view.key, lease, Membership::Leaves).await?;
+            mark(apis, view.key, lease, Membership::Leaves).await?;
+            Ok(LeaveMark::New)
         }
-        None if needs_lease => return Ok(Removal::LeaseMissing),
-        Some(_) | None => {}
+        None if needs_lease => Ok(LeaveMark::LeaseMissing),
+        Some(_) | None => Ok(LeaveMark::Unchanged),
     }
+}
 
+/// The result of one attempt to remove a member.
+pub(crate) enum Removal {
+    /// The next reconcile confirms the removal in the member list.
+    Accepted,
+    /// etcd rejects a removal shortly after members have connected, so a retry can succeed.
+    Failed,
+}
+
+/// Removes a member from etcd through the first of `clients`. [`mark_as_leaving`] must come first.
+pub(crate) async fn remove_member(
+    context: &Context,
+    view: &EtcdView<'_>,
+    member: &Listed,
+    clients: &Members<MemberClient>,
+    grant: &StoredGrant,
+) -> Removal {
     let Some((through, client)) = clients.first() else {
-        return Ok(Removal::Failed);
+        return Removal::Failed;
     };
     tracing::info!(
         namespace = view.key.namespace,
@@ -66,15 +79,13 @@ pub(crate) async fn remove_member(
         %through,
         "removing member"
     );
-    Ok(
-        match context.network.remove(client, member.id, grant).await {
-            Ok(()) => Removal::Accepted,
-            Err(error) => {
-                tracing::warn!(%error, "member removal failed");
-                Removal::Failed
-            }
-        },
-    )
+    match context.network.remove(client, member.id, grant).await {
+        Ok(()) => Removal::Accepted,
+        Err(error) => {
+            tracing::warn!(%error, "member removal failed");
+            Removal::Failed
+        }
+    }
 }
 
 /// Records in their Leases that the surplus members have left etcd. Returns whether their pods may be deleted now.

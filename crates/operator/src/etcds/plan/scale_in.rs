@@ -113,6 +113,12 @@ pub(crate) fn ends_move(view: &EtcdView<'_>) -> bool {
     leaves_shared_cluster || removes_only_source_members
 }
 
+/// Returns whether the client Service sends connections to a member, and keeps other members afterwards. The end of a move
+/// removes all members of a Service, whose clients have switched by then.
+pub(crate) fn leaves_used_service(view: &EtcdView<'_>, member: &MemberName) -> bool {
+    view.desired.final_spec().replicas > 0 && view.pod_of(member).is_some_and(ready)
+}
+
 /// In a shared cluster the leader's sidecar, which takes snapshots, may belong to the source.
 pub(crate) fn requires_snapshot(view: &EtcdView<'_>) -> bool {
     let reduced = view.desired.after_scale_in.as_deref();

@@ -290,6 +290,19 @@ fn cluster_scales_out_and_in() {
 }
 
 #[test]
+fn a_scale_in_waits_only_briefly_for_a_sidecar_that_stays_in_the_service() {
+    case(true, async |it| {
+        it.cluster().sidecars.foreign.insert("a-2".to_owned());
+        it.scale(0, 2);
+        it.wait(8).await;
+        assert!(it.cluster().up("a-2"));
+
+        it.wait(15).await;
+        assert_eq!(it.members("a").1.len(), 2);
+    });
+}
+
+#[test]
 fn a_scale_in_waits_for_other_work_and_can_be_reverted() {
     case(true, async |it| {
         it.scale(1, 3);

@@ -631,6 +631,11 @@ impl FakeCluster {
         lease.is_some_and(|it| !it["metadata"]["annotations"][LEAVES].is_null())
     }
 
+    /// Returns whether a sidecar keeps its member out of the client Service for a scale-in.
+    fn leaves_service(&self, pod: &str) -> bool {
+        self.is_marked_as_leaving(pod) && !self.sidecars.foreign.contains(pod)
+    }
+
     /// Rejoins removed members that are desired again.
     fn join(&mut self) {
         let held = self
@@ -695,7 +700,8 @@ impl FakeCluster {
         let now = self.now;
         for (pod, member) in self.members.clone() {
             let (begun, up) = (member.mounted <= now, self.up(&pod));
-            let is_ready = up && self.passes_quorum_read(&member.etcd);
+            let is_ready =
+                up && self.passes_quorum_read(&member.etcd) && !self.leaves_service(&pod);
             if member.shown != Some((begun, is_ready)) {
                 self.server.edit("pods", &pod, now, |it| {
                     it["status"] =
@@ -1009,6 +1015,12 @@ impl Members {
         cluster.check_exclusive(&etcd, &format!("{pod} is removed"));
         if !cluster.is_marked_as_leaving(&pod) {
             cluster.breaks(format!("{pod} is removed, and may join again"));
+        }
+        let is_pod_ready = cluster.members[&pod]
+            .shown
+            .is_some_and(|(_, is_ready)| is_ready);
+        if is_pod_ready && !cluster.sidecars.foreign.contains(&pod) {
+            cluster.breaks(format!("{pod} is removed, and is in the client Service"));
         }
         if cluster.leader(&etcd) == Some(&pod) {
             cluster.breaks(format!("{pod} is removed, and leads"));

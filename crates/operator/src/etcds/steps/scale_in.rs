@@ -3,28 +3,30 @@
 //! This step deletes no pod or PVC while etcd still lists its member. That holds because the StatefulSet keeps the previous
 //! spec until a decision finds no surplus member in the member list. The order for each member is:
 //!
-//! 1. Its Lease is marked as leaving, so that its sidecar does not rejoin.
-//! 2. The member is removed from etcd.
+//! 1. Its Lease is marked as leaving, so that its sidecar takes it out of the client Service, and does not rejoin.
+//! 2. Once its pod has left the Service, the member is removed from etcd.
 //! 3. Once all surplus members are removed, their Leases record that, and the sync applies the reduced spec. The
 //!    StatefulSet controller deletes the pods.
 //! 4. Once the pod is gone, the PVC is deleted if the retention policy says so, and then the Lease.
 
+use druid_common::clock::now;
 use druid_etcd::observe::Survey;
 use druid_operator_core::arbiter::{Activity, Claim, Grant};
 use druid_operator_core::etcds::scale_in::{
-    RequiredHealth, ScaleInBlocker, ScaleInInputs, ScaleInStep, decide,
+    RequiredHealth, ScaleInBlocker, ScaleInInputs, ScaleInStep, ServiceExit, decide,
 };
 use druid_operator_core::etcds::{Pace, snapshot_task};
 use druid_upgrade::Needs;
-use druid_upgrade::etcd::cluster::Observation;
+use druid_upgrade::etcd::cluster::{Listed, Observation};
 
 use crate::etcds::Context;
 use crate::etcds::act::members::move_leader;
 use crate::etcds::act::scale_in::{
-    Removal, clean_up_marked_members, mark_removed_members, member_leases, remove_member,
+    LeaveMark, Removal, clean_up_marked_members, mark_as_leaving, mark_removed_members,
+    member_leases, remove_member,
 };
 use crate::etcds::apis::Apis;
-use crate::etcds::cache::ReadCache;
+use crate::etcds::cache::{ReadCache, StepCaches};
 use crate::etcds::desired::DesiredEtcd;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::members::clients::MemberClients;
@@ -34,8 +36,8 @@ use crate::etcds::observe::tasks::task_claims;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::progress::{Progress, ScaleInResult};
 use crate::etcds::plan::scale_in::{
-    ends_move, implied_claims, is_listed, is_urgent, partition_members, placement,
-    requested_scale_in, requires_snapshot, snapshot_name, with_unstarted_members_named,
+    ends_move, implied_claims, is_listed, is_urgent, leaves_used_service, partition_members,
+    placement, requested_scale_in, requires_snapshot, snapshot_name, with_unstarted_members_named,
 };
 use crate::etcds::plan::scale_out::scaling_reason;
 use crate::etcds::plan::verdicts::Verdicts;
@@ -59,7 +61,7 @@ pub(crate) async fn advance_scale_in(
     desired: &DesiredEtcd,
     observer: &mut Observer<'_>,
     writer: &mut StateWriter<'_>,
-    reads: &mut ReadCache,
+    caches: &mut StepCaches,
     earlier: Progress<'_>,
 ) -> Result<(ScaleInResult, AfterScaleIn), ReconcileError> {
     let apis = &context.apis;
@@ -67,11 +69,13 @@ pub(crate) async fn advance_scale_in(
 
     let view = writer.view(desired, observer);
     let Some(mut scale_in) = requested_scale_in(&view, writer.has_leaving_members()) else {
+        caches.service_exit = None;
         return Ok((result, AfterScaleIn::Continue));
     };
     result.status = Some(scale_in.clone());
 
     let verdict = request_grant(apis, &view, &mut result.verdicts).await?;
+    let reads = &mut caches.update.reads;
     let (step, clients) =
         match observe_and_decide(context, desired, observer, writer, reads, &verdict).await {
             Err(error @ ReconcileError::Unobserved(_)) => {
@@ -107,10 +111,9 @@ pub(crate) async fn advance_scale_in(
             match writer.begin_disruption(observer, grant).await {
                 Ok(grant) => {
                     let view = writer.view(desired, observer);
-                    return Ok((
-                        result,
-                        disrupt(context, &view, step, &clients, &grant).await?,
-                    ));
+                    let exit = &mut caches.service_exit;
+                    let after = disrupt(context, &view, step, &clients, &grant, exit).await?;
+                    return Ok((result, after));
                 }
                 Err(ReconcileError::Evicted(pod)) => ScaleInBlocker::Eviction(pod),
                 Err(error) => return Err(error),
@@ -215,13 +218,22 @@ async fn disrupt(
     step: ScaleInStep,
     clients: &MemberClients,
     grant: &StoredGrant,
+    service_exit: &mut Option<Box<ServiceExit>>,
 ) -> Result<AfterScaleIn, ApiError> {
     match step {
         ScaleInStep::Remove(member) => {
-            match remove_member(context, view, &member, clients, grant).await? {
+            match mark_as_leaving(&context.apis, view, &member).await? {
+                // The cached wait can belong to a scale-in that was reverted.
+                LeaveMark::New => *service_exit = None,
+                LeaveMark::Unchanged => {}
+                LeaveMark::LeaseMissing => return Ok(AfterScaleIn::Continue),
+            }
+            if !has_left_service(view, &member, service_exit) {
+                return Ok(AfterScaleIn::Requeue(Pace::Often));
+            }
+            match remove_member(context, view, &member, clients, grant).await {
                 Removal::Accepted => {}
                 Removal::Failed => return Ok(AfterScaleIn::Requeue(Pace::Often)),
-                Removal::LeaseMissing => return Ok(AfterScaleIn::Continue),
             }
         }
         ScaleInStep::MoveLeader { from, to } => {
@@ -240,6 +252,20 @@ async fn disrupt(
         | ScaleInStep::Compare => {}
     }
     Ok(AfterScaleIn::Requeue(Pace::Soon))
+}
+
+/// Updates the cached wait, and returns whether it has ended.
+fn has_left_service(
+    view: &EtcdView<'_>,
+    member: &Listed,
+    cached: &mut Option<Box<ServiceExit>>,
+) -> bool {
+    let previous = cached.as_deref().copied();
+    let is_in_service = leaves_used_service(view, &member.name);
+    let exit = ServiceExit::observe(previous, member.id, is_in_service, now());
+
+    *cached = exit.map(Box::new);
+    exit.is_none_or(|exit| exit.is_complete(now()))
 }
 
 /// Runs once etcd lists no surplus member: first before the reduced spec is applied, and then until the cleanup ends.
