@@ -263,6 +263,7 @@ mod tests {
                 "member.etcd.gardener.cloud/tls-enabled": "true",
                 "druid.gardener.cloud/start": null,
                 "druid.gardener.cloud/keep-volumes": null,
+                "druid.gardener.cloud/hibernated-at-revision": null,
                 "druid.gardener.cloud/relay": "2026-11-24T06:07:08.123456Z",
             }},
             "spec": {

@@ -231,7 +231,7 @@ fn a_recreated_clone_starts_all_members_on_its_pvcs() {
         it.create_clone(|_| {});
         it.wait(30).await;
 
-        assert_eq!(it.versions("c").len(), 3);
+        assert_eq!(it.get("statefulsets", "c")["spec"]["replicas"], 3);
         assert!(!it.uses_source("c") && it.errors("c") == "null");
         assert_eq!(
             it.condition("c", "Bootstrapped")["reason"],
