@@ -1104,7 +1104,7 @@ fn only_a_completed_earlier_restore_supersedes_other_data() {
             .map(|it| seeds(&[it]))
     };
     let seed = |at: usize| Ok(vec![(format!("m-{at}"), Order::Alone)]);
-    let old = of("c", 7, None);
+    let old = of("c", 9, None);
     let restored = of("d", 8, recovered_by(Order::Restore, false));
     assert_eq!(source(&[old.clone(), restored.clone()]), seed(1));
     // A member that joined since belongs to the restored cluster.
@@ -1130,7 +1130,7 @@ fn only_a_completed_earlier_restore_supersedes_other_data() {
     // A later recovery that raised no index may have skipped the seed.
     let continued = of("c", 7, recovered_by(Order::Alone, false));
     assert_eq!(source(&[restored.clone(), continued]), two);
-    assert_eq!(source(&[restored, of("e", 9, None)]), two);
+    assert_eq!(source(&[restored, of("e", 1_000_000_009, None)]), two);
 
     // A later recovery has skipped the seed, and only a member that joined the later cluster is left.
     let started_at = |cluster: &str, seconds: u64, recovered_by| MemberData::Data {

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use druid_backup_core::raft_index;
+use druid_backup_core::timeline::REVISION_BUMP;
 use druid_sidecar_core::recovery::{Lineage, MemberData, Order, OrderRecord};
 use druid_upgrade::etcd::member::MemberName;
 
@@ -153,7 +154,8 @@ fn may_be_recovered_later(other: &Survivor<'_>, seed: &Survivor<'_>) -> bool {
         return index > seed.log_position.index;
     }
 
-    other.revision > seed.revision || other.has_continued_alone
+    let is_bumped_past_seed = other.revision > seed.revision.max(REVISION_BUMP);
+    is_bumped_past_seed || other.has_continued_alone
 }
 
 /// The logs of different clusters cannot be compared, so the user must choose. `allowDataLoss` does not override this.
