@@ -223,13 +223,9 @@ fn may_be_second_writer(other: &Timeline, current: &Timeline, writer: Option<&st
     };
 
     // An Etcd restores its own timeline however long it has been stopped.
-    if has_stopped_before(other, last_written(current)) {
-        return writer.is_some()
-            && (is_left_to_second_writer(older, newer) || ran_concurrently(older, newer));
-    }
-
-    // Only the record shows whether a timeline is outside `v2/` because of a second writer.
-    newer.has_unreadable_record() && newer.placement == Placement::Separate
+    writer.is_some()
+        && has_stopped_before(other, last_written(current))
+        && (is_left_to_second_writer(older, newer) || ran_concurrently(older, newer))
 }
 
 /// Returns whether two timelines have overlapped for longer than the last uploads of a replaced cluster would explain.

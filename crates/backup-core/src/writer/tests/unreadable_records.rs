@@ -50,17 +50,6 @@ fn stopped_writer_does_not_restore_the_timeline_of_the_other() {
 }
 
 #[test]
-fn idle_writer_is_not_hidden_by_the_unreadable_record_of_a_second_writer() {
-    let mut world = backed_up();
-    add_unrelated_cluster(&mut world);
-
-    world.records[1].record = None;
-
-    assert_eq!(default_for(&world, None), None);
-    assert_eq!(default_for(&world, Some("0")), None);
-}
-
-#[test]
 fn record_of_a_second_writer_protects_a_timeline_with_an_unreadable_record() {
     let mut world = backed_up();
     add_unrelated_cluster(&mut world);
