@@ -135,8 +135,8 @@ pub fn chain(status: u16, body: &[u8]) -> Result<Latest, TaskFailure> {
     })
 }
 
-/// Returns the full snapshot of a compaction Job that started at `began`, from the response of `/snapshot/latest`. An
-/// older full snapshot counts if no delta snapshot follows it, because there was nothing to compact.
+/// Returns the full snapshot of a compaction Job that started at `began`, from the response of `/snapshot/latest`. The
+/// Job dates its snapshot by the last one that it merges, so an older full snapshot counts if only later deltas follow it.
 ///
 /// # Errors
 /// Fails if the response is invalid, has no full snapshot, or shows that the Job compacted nothing.
@@ -145,7 +145,8 @@ pub fn newest(began: Timestamp, status: u16, body: &[u8]) -> Result<Snapshot, Ta
     let Latest { full, deltas } = chain(status, body)?;
     let full = full.ok_or_else(unknown)?;
     // Snapshot names have second precision.
-    if full.at.as_second() < began.as_second() && !deltas.is_empty() {
+    let predates_job = |snapshot: &Link| snapshot.at.as_second() < began.as_second();
+    if predates_job(&full) && deltas.iter().any(predates_job) {
         return Err(TaskFailure::NotCompacted {
             newest: full.name,
             began,

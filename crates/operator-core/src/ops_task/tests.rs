@@ -1041,7 +1041,7 @@ fn test_restore_responses_are_classified() {
 }
 
 #[test]
-fn compacted_snapshot_must_be_new_unless_no_deltas_exist() {
+fn compaction_must_have_merged_the_deltas_that_precede_its_job() {
     let snapshot = |kind: &str, name: &str, second: i64| {
         json!({
             "kind": kind, "snapName": name, "startRevision": 0, "lastRevision": 7, "sizeBytes": 12,
@@ -1055,14 +1055,20 @@ fn compacted_snapshot_must_be_new_unless_no_deltas_exist() {
     let began = Timestamp::from_millisecond(100_900).unwrap();
     let result = |body: &str| newest(began, 200, body.as_bytes());
     let later = snapshot("Incr", "Incr-1", 200);
-    for (second, deltas) in [(100, vec![]), (100, vec![later.clone()]), (50, vec![])] {
+    for (second, deltas) in [
+        (100, vec![]),
+        (100, vec![later.clone()]),
+        (50, vec![]),
+        (99, vec![later.clone()]),
+    ] {
         let found = result(&event(second, &deltas)).unwrap();
         assert_eq!((found.name.as_str(), found.size), ("Full-1", Some(12)));
     }
     let newest = "Full-1".to_owned();
     let none = TaskFailure::NotCompacted { newest, began };
     assert!(!none.is_transient());
-    assert_eq!(result(&event(99, &[later])), Err(none));
+    let unmerged = snapshot("Incr", "Incr-0", 99);
+    assert_eq!(result(&event(50, &[unmerged, later])), Err(none));
     let empty = json!({ "fullSnapshot": null, "deltaSnapshots": null });
     let unknown = result(&empty.to_string()).unwrap_err();
     assert!(unknown.is_transient(), "{unknown}");
