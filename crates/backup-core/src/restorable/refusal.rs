@@ -84,3 +84,65 @@ pub enum Refusal {
         next: Box<Key>,
     },
 }
+
+impl Refusal {
+    /// Describes a loss that the user has accepted, so without the advice to accept it.
+    pub fn accepted_loss(&self) -> String {
+        match self {
+            Self::Disputed {
+                one,
+                other,
+                revision,
+                reached,
+            } => format!(
+                "{one} and {other} differ at revision {revision}, so only revision {reached} was restored"
+            ),
+            Self::Damaged {
+                object,
+                why,
+                reached,
+                goal,
+            } => format!(
+                "{object}: {why}; the backups reach revision {goal}, but only revision {reached} was restored"
+            ),
+            Self::Hole {
+                missing_from,
+                missing_to,
+                next,
+            } => format!(
+                "revisions {missing_from} to {missing_to} are missing before {next}; only revision {} was restored",
+                missing_from.get() - 1
+            ),
+            Self::Nothing(_)
+            | Self::Timeline(_)
+            | Self::Unreachable(_)
+            | Self::NoBaseOnTimeline { .. }
+            | Self::NoBase { .. }
+            | Self::NoSuchBase { .. }
+            | Self::TwoHistories { .. }
+            | Self::Unproven { .. } => self.to_string(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::names::{Name, Prefix};
+
+    #[test]
+    fn accepted_loss_does_not_recommend_the_flag() {
+        let name = Name::parse("Incr-00000008-00000009-1700000000.gz").unwrap();
+        let hole = Refusal::Hole {
+            missing_from: Revision::new(5).unwrap(),
+            missing_to: Revision::new(7).unwrap(),
+            next: Box::new(Key::new(&Prefix::parse("p").unwrap(), name)),
+        };
+
+        assert!(hole.to_string().contains("--accept-loss"));
+        assert!(
+            hole.accepted_loss()
+                .ends_with("only revision 4 was restored")
+        );
+    }
+}

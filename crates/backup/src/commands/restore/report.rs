@@ -150,7 +150,7 @@ impl Report {
             moved_aside: restored.aside.clone(),
             wal_dir: args.wal_dir().map(Path::to_owned),
             wal_moved_aside,
-            lost: replayed.lost.as_ref().map(ToString::to_string),
+            lost: replayed.lost.as_ref().map(|loss| loss.accepted_loss()),
             alarms: report.alarms.iter().map(|it| format!("{it:?}")).collect(),
             warnings: [
                 replayed.corruption_warnings(),
