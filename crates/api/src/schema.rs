@@ -24,6 +24,10 @@ pub(super) const CONTAINER: &str = r"^[a-zA-Z0-9][a-zA-Z0-9._-]{1,61}[a-zA-Z0-9]
 
 /// A CEL validation rule and the message returned when it fails.
 #[derive(Clone, Copy, Debug, serde::Serialize)]
+#[expect(
+    clippy::struct_field_names,
+    reason = "the field names are those of Kubernetes"
+)]
 pub(super) struct Rule {
     pub(super) message: &'static str,
     pub(super) rule: &'static str,

@@ -245,16 +245,7 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     shutdown::await_signal()
         .await
         .map_err(ServerError::Signals)?;
-    match snapshots {
-        Some(snapshots) => {
-            shared
-                .stop_with_backups(&snapshots, &stop, &mut tasks)
-                .await
-        }
-        None => {
-            stop.send_replace(true);
-        }
-    }
+    shared.stop(snapshots.as_deref(), &stop, &mut tasks).await;
     if let Some(lease_updates) = lease_updates {
         shutdown::await_final_report(lease_updates).await;
     }
@@ -435,12 +426,16 @@ impl Shared {
     }
 
     /// Stops the HTTP server with `stop`, and stores the member's last writes.
-    async fn stop_with_backups(
+    async fn stop(
         &self,
-        snapshots: &MemberSnapshots,
+        snapshots: Option<&MemberSnapshots>,
         stop: &watch::Sender<bool>,
         tasks: &mut JoinSet<()>,
     ) {
+        let Some(snapshots) = snapshots else {
+            stop.send_replace(true);
+            return;
+        };
         let signaled_at = tokio::time::Instant::now();
 
         if self.hibernation.is_requested().await {

@@ -56,7 +56,7 @@ pub(crate) async fn leave_before_removal(database: &Path, mut lease: watch::Rece
         match &out_of_service {
             Ok(_) => tracing::info!("leaving the client Service for a scale-in"),
             Err(error) => {
-                tracing::warn!(%error, "the member stays in the Service until its removal")
+                tracing::warn!(%error, "the member stays in the Service until its removal");
             }
         }
 

@@ -42,10 +42,7 @@ pub struct Cluster {
     shared: bool,
     /// Whether the Etcd has a backup store.
     pub store: bool,
-    /// The status and details of the condition `Ready`, unless it is `True`.
-    not_ready: Option<(String, String)>,
-    /// Whether the Etcd is likely to become ready without help.
-    is_starting: bool,
+    not_ready: Option<Box<NotReady>>,
     port: Result<(), i64>,
     /// Whether the condition `DatabaseSpaceAvailable` is false.
     is_full: bool,
@@ -53,6 +50,16 @@ pub struct Cluster {
     denial: Option<String>,
     pub(super) grants: Grants,
     pub sidecar: Sidecar,
+}
+
+/// The condition `Ready`, unless it is `True`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct NotReady {
+    status: String,
+    /// The reason and the message in parentheses, or an empty string.
+    why: String,
+    /// Whether the Etcd is likely to become ready without help.
+    is_starting: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,8 +122,7 @@ impl Cluster {
             replicas: object.spec.replicas.0,
             shared: !Source::of(object).is_empty(),
             store: backup.store.is_some(),
-            not_ready: not_ready(conditions.unwrap_or_default()),
-            is_starting: is_starting(status.and_then(|it| find(it, conditions::Kind::Ready))),
+            not_ready: not_ready(conditions.unwrap_or_default()).map(Box::new),
             port: number.map(drop).ok_or(port),
             is_full: status
                 .and_then(|it| find(it, conditions::Kind::DatabaseSpaceAvailable))
@@ -145,20 +151,20 @@ impl Cluster {
     }
 }
 
-fn not_ready(conditions: &[Condition]) -> Option<(String, String)> {
+fn not_ready(conditions: &[Condition]) -> Option<NotReady> {
     let Some(ready) = conditions.iter().find(|it| it.kind == "Ready") else {
-        return Some(("not set yet".to_owned(), String::new()));
+        return Some(NotReady {
+            status: "not set yet".to_owned(),
+            why: String::new(),
+            is_starting: true,
+        });
     };
-    (ready.status != "True").then(|| {
-        let why = format!(" ({}: {})", ready.reason, ready.message);
-        (ready.status.clone(), why)
-    })
-}
 
-/// A quorum that has not formed in time may still wait for its volumes or images.
-fn is_starting(ready: Option<&Condition>) -> bool {
-    ready.is_none_or(|ready| {
-        ready.status == Truth::Unknown.word() || ready.reason == QUORUM_NOT_FORMED
+    (ready.status != Truth::True.word()).then(|| NotReady {
+        status: ready.status.clone(),
+        why: format!(" ({}: {})", ready.reason, ready.message),
+        // A quorum that has not formed in time may still wait for its volumes or images.
+        is_starting: ready.status == Truth::Unknown.word() || ready.reason == QUORUM_NOT_FORMED,
     })
 }
 
@@ -178,9 +184,13 @@ pub fn any_ca_keys() -> Vec<String> {
 impl EtcdLookup {
     /// Returns whether the operation has to wait for the Etcd to start.
     pub(super) fn must_start_before(&self, operation: &Operation) -> bool {
+        let Self::Found(cluster) = self else {
+            return false;
+        };
+
         let requires = operation.kind.policy().requires;
-        requires.contains(&Requirement::Started)
-            && matches!(self, Self::Found(cluster) if cluster.is_starting)
+        let is_starting = cluster.not_ready.as_ref().is_some_and(|it| it.is_starting);
+        is_starting && requires.contains(&Requirement::Started)
     }
 
     /// Returns the cluster if it meets the preconditions of the operation.
@@ -229,7 +239,8 @@ impl EtcdLookup {
             Lifecycle::Hibernated if !resumes => return Err(TaskFailure::Hibernated(name)),
             Lifecycle::Running | Lifecycle::Hibernated => {}
         }
-        if let Some((status, why)) = cluster.not_ready.clone().filter(|_| needs_ready) {
+        if needs_ready && let Some(not_ready) = cluster.not_ready.clone() {
+            let NotReady { status, why, .. } = *not_ready;
             return Err(TaskFailure::NotReady { name, status, why });
         }
         if let Some(why) = &cluster.denial

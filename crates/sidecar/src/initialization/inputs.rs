@@ -43,7 +43,7 @@ impl Initializer {
             match probe {
                 // An inspection replaces the previous result, so it includes the checks that were requested earlier.
                 Probe::Log | Probe::Deep => {
-                    inputs.data = self.data.inspect_for_start(&requested).await?
+                    inputs.data = self.data.inspect_for_start(&requested).await?;
                 }
                 Probe::Rebuilt => {
                     inputs.rebuilt_revision = self.data.revision_after_rebuild().await?;

@@ -203,7 +203,8 @@ mod tests {
     }
 
     fn keys(secrets: &Secrets) -> serde_json::Value {
-        let keys = |secret: &Secret| json!(Vec::from_iter(secret.data.as_ref().unwrap().keys()));
+        let keys =
+            |secret: &Secret| json!(secret.data.as_ref().unwrap().keys().collect::<Vec<_>>());
         let entries = secrets
             .iter()
             .map(|(name, secret)| (name.clone(), keys(secret)));
