@@ -6,13 +6,15 @@
 //! record that would distinguish them is unreadable.
 
 use druid_etcd_format::Revision;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
 use super::activity::{has_stopped_before, is_left_to_second_writer, last_written};
 use super::{Placement, Reason, Timeline, TimelineId, TimelineSelector, Timelines};
-use crate::listing::FULL_TIMESTAMP_TOLERANCE;
 use crate::timeline_id::list;
+
+/// A replaced cluster can still finish an upload, and its clock can differ.
+const MAX_OVERLAP_OF_ONE_CLUSTER: SignedDuration = SignedDuration::from_hours(1);
 
 /// Why no timeline was selected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -231,7 +233,7 @@ fn may_be_second_writer(other: &Timeline, current: &Timeline, writer: Option<&st
 /// Returns whether two timelines have overlapped for longer than the last uploads of a replaced cluster would explain.
 fn ran_concurrently(older: &Timeline, newer: &Timeline) -> bool {
     newer.extent.as_ref().is_some_and(|newer| {
-        last_written(older).duration_since(newer.began) > FULL_TIMESTAMP_TOLERANCE
+        last_written(older).duration_since(newer.began) > MAX_OVERLAP_OF_ONE_CLUSTER
     })
 }
 
