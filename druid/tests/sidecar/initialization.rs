@@ -306,6 +306,10 @@ fn corrupt_wal_loses_no_write_with_an_older_backup_or_none() {
         member.await_ready();
         for n in 0..200 {
             put(member, &format!("k{n}"), "acknowledged");
+            if n == 100 {
+                // The damaged records must be in the database, which etcd commits every 100 ms.
+                std::thread::sleep(Duration::from_millis(500));
+            }
         }
         // The latest writes may be only in the WAL.
         member.kill();
