@@ -16,7 +16,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use test_support::cluster::Cluster;
-use test_support::etcd::Release::{V3_4_34, V3_5_27};
+use test_support::etcd::Release::{self, V3_4_34, V3_5_27};
 use test_support::sidecar::backed::{
     ask, await_based, call, is_covered, put, terminate_server, with_store,
 };
@@ -144,7 +144,11 @@ fn identity(member: &Pod) -> String {
 }
 
 fn three_with_one_store(namespace: &Namespace) -> Pods {
-    let mut pods = Pods::new(V3_5_27, 3);
+    with_one_store(namespace, V3_5_27, 3)
+}
+
+fn with_one_store(namespace: &Namespace, release: Release, members: usize) -> Pods {
+    let mut pods = Pods::new(release, members);
     pods.mounted["enable-grpc-gateway"] = json!(true);
     pods.write_mounted();
     let shared = pods.dir.path().join("bkp").display().to_string();

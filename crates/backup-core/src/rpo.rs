@@ -53,6 +53,11 @@ impl Rpo {
         self.samples.push((revision, now));
     }
 
+    /// Returns the member's revision at the last sample.
+    pub fn last_sampled(&self) -> Option<Revision> {
+        self.samples.last().map(|(revision, _)| *revision)
+    }
+
     /// Records the member's role. Without a leader, the previous role stays in effect.
     pub fn set_leader(&mut self, is_leader: bool, now: Timestamp) {
         if is_leader {
@@ -118,6 +123,7 @@ mod tests {
             active: covered.is_some(),
             base: Some(Object { key, bytes: None }),
             covered: covered.and_then(Revision::new),
+            observed: None,
             as_of: None,
             newest_delta: None,
             spooled: 0,

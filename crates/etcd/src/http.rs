@@ -134,6 +134,12 @@ impl Http {
         Ok(active_peers_of(&body))
     }
 
+    /// Returns whether the member is the leader, or `None` if the metric is missing. Unlike `Status`, this needs no login.
+    pub async fn is_leader(&self, deadline: Duration) -> Result<Option<bool>, Error> {
+        let body = self.metrics(deadline).await?;
+        Ok(metric(&body, "etcd_server_is_leader").map(|value| value == 1))
+    }
+
     /// Returns the number of raft snapshots that the member has saved since it started.
     pub(crate) async fn raft_snapshots(&self, deadline: Duration) -> Result<Option<u64>, Error> {
         let body = self.metrics(deadline).await?;

@@ -440,8 +440,11 @@ impl Shared {
 
         if self.hibernation.is_requested().await {
             // The server keeps running meanwhile, because `start-etcd` learns of the hibernation from it.
-            let last_revision = shutdown::await_hibernation(&self.clients).await;
+            let reported = shutdown::await_hibernation(&self.clients).await;
             stop.send_replace(true);
+
+            // A single member stops at once, and can close its port before it has reported a revision.
+            let last_revision = reported.max(snapshots.last_known_revision());
 
             // A heartbeat would remove the record.
             tasks.abort_all();

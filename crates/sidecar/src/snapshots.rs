@@ -235,6 +235,12 @@ impl MemberSnapshots {
         rpo.set_stored(&self.state.borrow());
     }
 
+    /// Returns the highest revision that the snapshotter's watch or a poll of the member has shown.
+    pub(crate) fn last_known_revision(&self) -> Option<Revision> {
+        let rpo = self.rpo.lock().unwrap_or_else(PoisonError::into_inner);
+        rpo.last_sampled().max(self.state.borrow().observed)
+    }
+
     /// Returns the age of the oldest write that is not stored, unless the member is a follower, and its limit.
     pub(crate) fn rpo(&self) -> (Option<SignedDuration>, SignedDuration) {
         let mut rpo = self.rpo.lock().unwrap_or_else(PoisonError::into_inner);

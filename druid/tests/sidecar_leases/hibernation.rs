@@ -1,16 +1,17 @@
 //! The members of a `StatefulSet` that is scaled to zero stop at different times.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use druid_sidecar_core::hibernation::LAST_REVISION;
+use druid_sidecar_core::hibernation::{LAST_REVISION, LEADER_WAIT};
 use druid_sidecar_core::shutdown::SERVICE_REMOVAL_TIME;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
+use test_support::etcd::Release::{V3_5_27, V3_5_34};
 use test_support::sidecar::Pod;
-use test_support::sidecar::backed::{ask, put};
+use test_support::sidecar::backed::{ask, enable_auth, put, terminate_server};
 
-use super::{Namespace, leads, three_with_one_store};
+use super::{Namespace, leads, three_with_one_store, with_one_store};
 
 fn create_stateful_set_without_replicas(namespace: &Namespace) {
     let labels = json!({ "app": "a" });
@@ -60,4 +61,46 @@ fn leader_stops_last_and_backs_up_the_writes_to_late_followers() {
         lease["metadata"]["annotations"][LAST_REVISION],
         last.to_string()
     );
+}
+
+#[test]
+fn follower_stops_at_once_although_its_status_requires_a_password() {
+    let namespace = Namespace::new("hibernation-password");
+    let mut pods = with_one_store(&namespace, V3_5_34, 3);
+    namespace.make(&["a-0", "a-1", "a-2", "a-full-snap", "a-delta-snap"]);
+    create_stateful_set_without_replicas(&namespace);
+    pods.members.iter_mut().for_each(Pod::start);
+    pods.members.iter().for_each(Pod::await_ready);
+    let leader = leads(&pods);
+    enable_auth(&mut pods.members[leader]);
+
+    let follower = &mut pods.members[(leader + 1) % 3];
+    let signaled_at = Instant::now();
+    follower.signal_etcd(Signal::SIGTERM);
+    follower.etcd_ended();
+
+    assert!(follower.log("etcd").contains("the Etcd is hibernating"));
+    assert!(signaled_at.elapsed() < LEADER_WAIT);
+}
+
+#[test]
+fn single_member_records_its_revision_although_etcd_has_stopped_first() {
+    let namespace = Namespace::new("hibernation-single");
+    let mut pods = with_one_store(&namespace, V3_5_27, 1);
+    namespace.make(&["a-0", "a-full-snap", "a-delta-snap"]);
+    create_stateful_set_without_replicas(&namespace);
+    let member = &mut pods.members[0];
+    member.start();
+    member.await_ready();
+    leads(&pods);
+
+    let member = &mut pods.members[0];
+    ask(member, "/snapshot/full");
+    let last = put(member, "key", "acknowledged");
+    member.signal_etcd(Signal::SIGTERM);
+    member.etcd_ended();
+    terminate_server(member);
+
+    let annotations = &namespace.leases()["a-0"]["metadata"]["annotations"];
+    assert_eq!(annotations[LAST_REVISION], last.to_string());
 }

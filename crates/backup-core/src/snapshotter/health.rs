@@ -36,6 +36,8 @@ pub struct SnapshotterState {
     pub base: Option<Object>,
     /// The store can restore everything up to this revision.
     pub covered: Option<Revision>,
+    /// The highest revision that etcd is known to have had.
+    pub observed: Option<Revision>,
     /// The store contains every write up to this time.
     pub as_of: Option<Timestamp>,
     /// The last revision of the newest delta.

@@ -122,6 +122,7 @@ impl<S: Schedule> Snapshotter<S> {
             active: running.is_some(),
             base: running.and_then(|it| it.base.clone()),
             covered: running.and_then(|it| it.covered),
+            observed: running.and_then(Running::highest_observed),
             as_of: running.and_then(|it| it.as_of),
             newest_delta: running.and_then(|it| it.newest_delta),
             spooled: running.map_or(0, Running::spooled),

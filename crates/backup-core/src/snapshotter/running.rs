@@ -381,7 +381,7 @@ impl Running {
     }
 
     /// Returns the highest revision that etcd is known to have had.
-    fn highest_observed(&self) -> Option<Revision> {
+    pub(super) fn highest_observed(&self) -> Option<Revision> {
         let cut = self.queue.back().map(|it| it.sealed.last);
         self.watched_through()
             .max(self.covered)

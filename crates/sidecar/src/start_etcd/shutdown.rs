@@ -4,8 +4,8 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use druid_etcd::Member;
 use druid_etcd::shutdown::IdleConnection;
-use druid_etcd::{Member, MemberStatus};
 use druid_sidecar_core::hibernation::LEADER_WAIT;
 use druid_sidecar_core::shutdown::{Candidate, SERVICE_REMOVAL_TIME, TRANSFER_TIMEOUT, successor};
 use druid_upgrade::etcd::links::LinkProbes;
@@ -92,14 +92,15 @@ impl Etcd<'_> {
     /// Keeps a leader running until it has lost its quorum, as [`druid_sidecar_core::hibernation`] describes.
     async fn outlast_followers(&self) {
         tracing::info!("the Etcd is hibernating; the leader stops last");
-        let Ok(etcd) = self.probe.clients().map(|clients| clients.local()) else {
+        let Ok(client) = self.probe.clients().map(|clients| clients.local()) else {
             return;
         };
+        // This container has no password, and later etcd versions return their status only to a user.
+        let etcd = client.http();
 
         let lose_leadership = async {
             // A member that does not respond in time may still lead.
-            let has_other_role = |status: MemberStatus| status.leader != status.id;
-            while !etcd.status(REQUEST_TIMEOUT).await.is_ok_and(has_other_role) {
+            while !matches!(etcd.is_leader(REQUEST_TIMEOUT).await, Ok(Some(false))) {
                 sleep(POLL_INTERVAL).await;
             }
         };

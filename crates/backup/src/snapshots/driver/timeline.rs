@@ -160,10 +160,8 @@ impl Driver {
             deltas: deltas.to_vec(),
         });
 
-        // A restore stores the first snapshot of its timeline without renewing the Lease.
-        if listing.timeline().id != TimelineId::INITIAL
-            && let Some(full) = full
-        {
+        // A restore stores the first snapshot of its timeline without renewing the Lease, and a recreated Etcd has new Leases.
+        if let Some(full) = full {
             let name = &full.key.name;
             self.leases
                 .send_modify(|leases| leases.full = Some((name.last(), name.created().time())));
