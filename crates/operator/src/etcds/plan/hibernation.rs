@@ -1,4 +1,4 @@
-//! Decides whether a hibernation waits for a full snapshot.
+//! Decides whether a hibernation waits for a full snapshot. The task's timeout bounds that wait.
 
 use druid_operator_core::config::EtcdController;
 use druid_operator_core::etcds::{EffectiveSpec, ready};
@@ -6,10 +6,15 @@ use druid_upgrade::etcd::cluster::SnapshotWork;
 
 use crate::etcds::observe::objects::ClusterObjects;
 
-/// Why hibernation has to wait.
-pub(crate) struct AwaitedSnapshot {
-    pub(crate) message: String,
-    pub(crate) has_failed: bool,
+/// The state of the snapshot before a hibernation.
+pub(crate) enum LastSnapshot {
+    /// The snapshot was taken, or is not required.
+    Settled,
+    InProgress,
+    /// The Etcd hibernates anyway, because its PVCs keep the data.
+    Failed {
+        why: String,
+    },
 }
 
 /// Returns the name of the snapshot, if the configuration requires one. The snapshot is skipped if no member is ready
@@ -29,24 +34,17 @@ pub(crate) fn required_snapshot(
     Some(format!("sleep-{generation}"))
 }
 
-/// Returns `None` once the task has taken the snapshot.
-pub(crate) fn awaited_snapshot(work: &SnapshotWork, task: &str) -> Option<AwaitedSnapshot> {
-    match work {
-        SnapshotWork::Taken => None,
-        SnapshotWork::Failed(why) | SnapshotWork::Rejected(why) => Some(AwaitedSnapshot {
-            message: format!(
-                "the snapshot before hibernation failed ({why}); delete EtcdOpsTask {task} to retry"
-            ),
-            has_failed: true,
-        }),
-        SnapshotWork::Absent
-        | SnapshotWork::Queued(_)
-        | SnapshotWork::Taking
-        | SnapshotWork::Verifying
-        | SnapshotWork::Verified { .. }
-        | SnapshotWork::Damaged(_) => Some(AwaitedSnapshot {
-            message: "the snapshot before hibernation is in progress".to_owned(),
-            has_failed: false,
-        }),
+impl From<SnapshotWork> for LastSnapshot {
+    fn from(work: SnapshotWork) -> Self {
+        match work {
+            SnapshotWork::Taken => Self::Settled,
+            SnapshotWork::Failed(why) | SnapshotWork::Rejected(why) => Self::Failed { why },
+            SnapshotWork::Absent
+            | SnapshotWork::Queued(_)
+            | SnapshotWork::Taking
+            | SnapshotWork::Verifying
+            | SnapshotWork::Verified { .. }
+            | SnapshotWork::Damaged(_) => Self::InProgress,
+        }
     }
 }

@@ -15,7 +15,7 @@ use crate::etcds::Context;
 use crate::etcds::observe::bootstrap::has_run;
 use crate::etcds::observe::objects::ClusterObjects;
 use crate::etcds::observe::tasks::task_claims;
-use crate::etcds::plan::hibernation::{AwaitedSnapshot, awaited_snapshot, required_snapshot};
+use crate::etcds::plan::hibernation::{LastSnapshot, required_snapshot};
 use crate::etcds::plan::progress::{ReplicaChange, WaitingFor};
 use crate::etcds::plan::scale_out::{adds_members, deferred_for_update};
 use crate::etcds::state::StateError;
@@ -128,15 +128,15 @@ impl ReplicaStep<'_> {
             .await?;
 
         let blocker = match (verdict, snapshot) {
-            (Ok(grant), None) => {
+            (Ok(_), LastSnapshot::InProgress) => {
+                "the snapshot before hibernation is in progress".to_owned()
+            }
+            (Ok(grant), finished) => {
+                if let LastSnapshot::Failed { why } = finished {
+                    self.warn_of_failed_snapshot(desired, &why).await;
+                }
                 change.grant = Some(grant);
                 return Ok(change);
-            }
-            (Ok(_), Some(snapshot)) => snapshot.message,
-            // The hibernation could not proceed after an interruption, and the task may be fixing the cause.
-            (Err(_), Some(snapshot)) if snapshot.has_failed => {
-                change.verdicts.interrupting = None;
-                snapshot.message
             }
             (Err(blocker), _) => format!("{} waits for {blocker}", Claim::request(activity, now())),
         };
@@ -149,11 +149,11 @@ impl ReplicaStep<'_> {
         &self,
         desired: &EffectiveSpec,
         is_granted: bool,
-    ) -> Result<Option<AwaitedSnapshot>, ApiError> {
+    ) -> Result<LastSnapshot, ApiError> {
         let Some(snapshot) =
             required_snapshot(&self.context.settings.config, desired, self.objects)
         else {
-            return Ok(None);
+            return Ok(LastSnapshot::Settled);
         };
 
         let apis = &self.context.apis;
@@ -167,7 +167,17 @@ impl ReplicaStep<'_> {
             apis.create_task(&snapshot_task(identity, &snapshot, timeout))
                 .await?;
         }
-        Ok(awaited_snapshot(&work, &task))
+        Ok(work.into())
+    }
+
+    async fn warn_of_failed_snapshot(&self, desired: &EffectiveSpec, why: &str) {
+        let note = format!(
+            "Hibernating without a full snapshot, so writes may be missing from the backup; keep the PVCs. The \
+             snapshot failed: {why}"
+        );
+        let apis = &self.context.apis;
+        apis.warn(&desired.etcd, "Scale", "HibernationSnapshotFailed", &note)
+            .await;
     }
 }
 
