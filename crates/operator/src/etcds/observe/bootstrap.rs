@@ -16,7 +16,10 @@ pub(crate) async fn evidence(
     let set = apis.stateful_set(key).await?;
     let has_stateful_set =
         set.is_some_and(|it| check_ownership(&it.metadata, &spec.identity).is_ok());
-    let has_second_pvc = match spec.claim(1).filter(|_| !has_stateful_set) {
+
+    // A single member never mounts the second PVC, which a scale-in may have left.
+    let would_use_second_pvc = !has_stateful_set && spec.replicas > 1;
+    let has_second_pvc = match spec.claim(1).filter(|_| would_use_second_pvc) {
         Some(name) => apis.claim(&key.namespace, &name).await?.is_some(),
         None => false,
     };

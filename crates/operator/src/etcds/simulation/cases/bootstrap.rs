@@ -241,6 +241,17 @@ fn a_recreated_clone_starts_all_members_on_its_pvcs() {
 }
 
 #[test]
+fn a_single_member_is_restored_beside_the_pvc_of_a_removed_member() {
+    case(true, async |it| {
+        it.put_object("persistentvolumeclaims", "c-c-1", json!({ "metadata": {} }));
+        it.create_clone(|spec| spec["replicas"] = json!(1));
+        it.wait(30).await;
+
+        assert!(it.uses_source("c"));
+    });
+}
+
+#[test]
 fn an_existing_etcd_ignores_the_field() {
     case(true, async |it| {
         let before = it.members("a");
