@@ -112,8 +112,12 @@ pub(crate) fn secret_preventing_restarts(view: &EtcdView<'_>, secrets: &Secrets)
         let client = pods.client_tls.iter().map(|tls| (&tls.ca, &tls.server));
         let peer = pods.peer_tls.iter().map(|tls| (&tls.ca, &tls.server));
         for (ca, server) in client.chain(peer) {
-            if check_bundle(view, secrets, ca, server).is_err() {
-                names.insert(ca.secret.clone());
+            match check_bundle(view, secrets, ca, server) {
+                // A missing Secret is among the names already, and may be the server's.
+                Ok(_) | Err(BundleError::SecretMissing(_)) => {}
+                Err(BundleError::Invalid { .. } | BundleError::IssuerMissing { .. }) => {
+                    names.insert(ca.secret.clone());
+                }
             }
         }
     }

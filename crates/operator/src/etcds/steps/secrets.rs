@@ -31,7 +31,8 @@ pub(crate) async fn resolve_secrets(
     earlier: Progress<'_>,
 ) -> Result<(Box<DesiredEtcd>, SecretsResult), ApiError> {
     if !desired.is_applicable() {
-        return Ok((desired, SecretsResult::default()));
+        let result = inspect_secrets(apis, &writer.view(&desired, observer)).await?;
+        return Ok((desired, result));
     }
     let mut desired = with_next_peer_stage(apis, desired, observer, writer).await?;
 
@@ -52,6 +53,15 @@ pub(crate) async fn resolve_secrets(
     }
     writer.stage(StateChange::Tls(tls));
     Ok((desired, result))
+}
+
+/// Checks the Secrets of a suspended Etcd, whose members can still be evicted.
+async fn inspect_secrets(apis: &Apis, view: &EtcdView<'_>) -> Result<SecretsResult, ApiError> {
+    let secrets = with_other_secrets(apis, view, Secrets::new()).await?;
+    Ok(SecretsResult {
+        preventing_restarts: secret_preventing_restarts(view, &secrets),
+        ..SecretsResult::default()
+    })
 }
 
 /// Replaces the desired peer TLS settings with those of the next stage.
@@ -109,12 +119,7 @@ async fn read_secrets(
     // After a failure, missing Secrets can be a mere consequence.
     let reports_missing_secrets = !earlier.is_blocked() && result.failures.is_empty();
 
-    for name in secret_names(view) {
-        if !secrets.contains_key(&name) {
-            let found = apis.secret(&view.key.namespace, &name).await?;
-            secrets.extend(found.map(|secret| (name, secret)));
-        }
-    }
+    let mut secrets = with_other_secrets(apis, view, secrets).await?;
     result.expiries = Some(certificate_expiries(view.spec(), &secrets));
 
     if let Some(auth) = &view.spec().auth
@@ -137,4 +142,19 @@ async fn read_secrets(
         }
     }
     Ok((secrets, result))
+}
+
+/// Adds the Etcd's Secrets that exist and are not in `secrets` yet.
+async fn with_other_secrets(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+    mut secrets: Secrets,
+) -> Result<Secrets, ApiError> {
+    for name in secret_names(view) {
+        if !secrets.contains_key(&name) {
+            let found = apis.secret(&view.key.namespace, &name).await?;
+            secrets.extend(found.map(|secret| (name, secret)));
+        }
+    }
+    Ok(secrets)
 }

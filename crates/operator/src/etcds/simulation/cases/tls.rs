@@ -1,6 +1,7 @@
 //! Changed CA bundles, the Secrets of managed certificates, and users that have only certificates.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use druid_api::names::SUSPEND_RECONCILE;
 use druid_common::web::certificates::certificates;
 use druid_operator_core::tls::managed::{CA_VALIDITY, secret_labels};
 use druid_upgrade::etcd::cluster::Answered;
@@ -80,6 +81,40 @@ fn only_a_valid_bundle_with_other_cas_replaces_the_pods() {
         remove(it, "configmaps", "a-druid-state");
         assert_eq!(write(it, "ca", "ca.crt", &format!("{new}  {old}")).await, 0);
         assert!(!it.errors("a").contains("the CA bundle"));
+    });
+}
+
+#[test]
+fn an_invalid_bundle_blocks_evictions_while_reconciliation_is_suspended() {
+    case(true, async |it| {
+        it.perform(Action::Tls(0));
+        it.wait(60).await;
+        let valid = read(it, "ca", "ca.crt");
+        it.edit(0, |etcd| {
+            etcd["metadata"]["annotations"][SUSPEND_RECONCILE] = json!("");
+        });
+
+        write(it, "ca", "ca.crt", "").await;
+        assert!(it.eviction_blocker().unwrap().starts_with("Secret ca,"));
+
+        write(it, "ca", "ca.crt", &valid).await;
+        assert_eq!(it.eviction_blocker(), None);
+    });
+}
+
+#[test]
+fn a_mistyped_secret_that_no_pod_mounts_blocks_no_eviction() {
+    case(true, async |it| {
+        it.perform(Action::Tls(0));
+        it.wait(60).await;
+
+        it.edit(0, |etcd| {
+            etcd["spec"]["etcd"]["clientUrlTls"]["serverTLSSecretRef"]["name"] = json!("typo");
+        });
+        it.wait(60).await;
+
+        assert!(it.errors("a").contains("typo"), "{}", it.errors("a"));
+        assert_eq!(it.eviction_blocker(), None);
     });
 }
 
