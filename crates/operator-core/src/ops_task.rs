@@ -85,8 +85,11 @@ const REQUEUE_INTERVAL: SignedDuration = SignedDuration::from_secs(30);
 /// The interval at which a task reads the stored grants, which are not watched.
 const GRANT_POLL_INTERVAL: SignedDuration = SignedDuration::from_secs(2);
 
-/// The delay between the attempts of a task. Only the task's deadline limits their number.
+/// The delay between the attempts of a task.
 pub const RETRY_BACKOFF: Backoff = Backoff::from_millis(2_000, 16_000);
+
+/// Other tasks retry until their deadline. Maintenance can be repeated later, and blocks evictions and updates meanwhile.
+const MAX_MAINTENANCE_ATTEMPTS: u32 = 5;
 
 /// The observed state that the decision depends on.
 #[derive(Clone, Copy, Debug)]
@@ -389,7 +392,11 @@ impl Round<'_> {
                 if *attempt == 1 && failure.rejects() {
                     return Some(self.end(&Change::rejected(failure)));
                 }
-                let should_retry = failure.is_transient() && next < later(started, operation.limit);
+                let has_attempts_left = *attempt < MAX_MAINTENANCE_ATTEMPTS
+                    || operation.kind.policy().activity != Activity::Maintenance;
+                let should_retry = failure.is_transient()
+                    && has_attempts_left
+                    && next < later(started, operation.limit);
                 Some(if should_retry {
                     let change = Change::retrying(failure, *attempt);
                     Decision {

@@ -719,6 +719,17 @@ fn step_results_are_reported_and_passed_to_the_next_attempt() {
 }
 
 #[test]
+fn maintenance_gives_up_on_an_unhealthy_member_before_its_deadline() {
+    let task = maintenance(json!({ "state": "InProgress", "startedAt": "2026-11-24T10:20:00Z" }));
+
+    for (attempt, state) in [(4, "InProgress"), (5, "Failed")] {
+        let unhealthy = TaskFailure::Unhealthy("e-2: it has no pod".to_owned());
+        let decision = decided(&task, None, &[], &failed(attempt, unhealthy));
+        assert_eq!(decision.status.unwrap().state.as_deref(), Some(state));
+    }
+}
+
+#[test]
 fn maintenance_result_is_summarized() {
     let task = maintenance(json!({ "state": "InProgress", "startedAt": "2026-11-24T10:20:00Z" }));
     let ended = |result: &TaskResult| {
