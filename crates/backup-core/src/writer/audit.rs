@@ -16,14 +16,11 @@ use jiff::{SignedDuration, Timestamp};
 use super::locate::{Cluster, Evidence, Probe, may_return_to_v2};
 use crate::history::History;
 use crate::listing::Listing;
-use crate::names::Name;
+use crate::names::{Key, Name};
 use crate::origin::Origin;
 
 const MIN_PERIOD: SignedDuration = SignedDuration::from_secs(3);
 const MAX_PERIOD: SignedDuration = SignedDuration::from_mins(5);
-
-/// How long a store with eventual consistency may take to list an upload.
-const LISTING_LAG: SignedDuration = SignedDuration::from_secs(2);
 
 /// Bounds the downloads of one audit. Histories do not converge, so the newest snapshots are the best evidence.
 const MAX_COMPARISONS: usize = 4;
@@ -48,8 +45,8 @@ pub struct Audit {
     located_at: Option<Revision>,
     /// The snapshots that this writer has announced, or has accepted from an earlier listing.
     known: BTreeSet<Name>,
-    /// The last revision of this writer's latest delta snapshot, and when its upload ended.
-    last_upload: Option<(Revision, Timestamp)>,
+    /// The latest delta snapshot that this writer has stored.
+    last_upload: Option<Key>,
     /// Distinguishes a timeline that has lost all snapshots from a new one.
     had_snapshots: bool,
     /// When the verdict was last [`Verdict::Claim`].
@@ -91,17 +88,15 @@ impl Audit {
         self.known.insert(name.clone());
     }
 
-    pub fn record_upload(&mut self, delta: &Name, now: Timestamp) {
-        self.last_upload = Some((delta.last(), now));
+    pub fn record_upload(&mut self, delta: Key) {
+        self.last_upload = Some(delta);
     }
 
-    /// Returns whether the timeline ends before the latest upload, in a listing that began at `listed_at`. The remaining
-    /// chain is intact, so nothing else shows that loss until the next write.
-    pub fn lacks_last_upload(&self, listing: &Listing, listed_at: Timestamp) -> bool {
-        self.last_upload.is_some_and(|(revision, uploaded_at)| {
-            let should_be_listed = listed_at.duration_since(uploaded_at) >= LISTING_LAG;
-            should_be_listed && listing.timeline().last() < Some(revision)
-        })
+    /// Returns the latest upload if the listed timeline ends before it. Either the listing lags, or the store has lost that
+    /// snapshot. The remaining chain is intact, so nothing else shows the loss until the next write.
+    pub fn unlisted_upload(&self, listing: &Listing) -> Option<Key> {
+        let delta = self.last_upload.as_ref()?;
+        (listing.timeline().last() < Some(delta.name.last())).then(|| delta.clone())
     }
 
     /// Audits a listing in which the own timeline is selected.

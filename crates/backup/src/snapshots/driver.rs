@@ -551,10 +551,10 @@ impl Driver {
                 Some(name) => {
                     let name = upload_name(store.as_ref(), name);
                     own.audit().expect(&name);
-                    let key = Key::new(&prefix, name.clone()).in_layout(own.timeline.layout());
+                    let key = Key::new(&prefix, name).in_layout(own.timeline.layout());
                     let uploaded = upload_delta(store, key, &sealed).await;
-                    if uploaded.is_ok() {
-                        own.audit().record_upload(&name, now());
+                    if let Ok(delta) = &uploaded {
+                        own.audit().record_upload(delta.key.clone());
                     }
                     uploaded
                 }

@@ -208,7 +208,6 @@ impl Surveyor {
         own: &OwnTimeline,
         before_full: bool,
     ) -> Result<Audited, SurveyError> {
-        let listed_at = druid_common::clock::now();
         let (listing, listed) = self.list().await?;
         // A store with eventual consistency may not list the record yet.
         let listing = listing
@@ -227,17 +226,16 @@ impl Surveyor {
             };
         };
 
-        if verdict == Verdict::Continue && own.audit().lacks_last_upload(&listing, listed_at) {
-            verdict = Verdict::Broken;
-        }
-
         // An outage of the store is no evidence about the tags.
         let exclusions = self.newest_exclusions(&listing, &listed).await;
         let exclusions = exclusions.unwrap_or_default();
 
         let (mut unrestorable, now) = (None, cluster.author.now);
         if verdict == Verdict::Continue && !before_full {
-            unrestorable = self.unrestorable(&listing, &exclusions, now).await;
+            unrestorable = match self.lost_upload(own, &listing).await {
+                Some(delta) => Some(format!("{delta} is missing")),
+                None => self.unrestorable(&listing, &exclusions, now).await,
+            };
             if unrestorable.is_some() && own.audit().may_replace_chain(&listing, now) {
                 verdict = Verdict::Broken;
             }
@@ -286,6 +284,13 @@ impl Surveyor {
             .cloned()
             .collect();
         self.location.exclusions(&tagged).await
+    }
+
+    /// Returns the latest delta snapshot if the store has lost it. A listing can lag, so the object itself is requested.
+    async fn lost_upload(&self, own: &OwnTimeline, listing: &Listing) -> Option<Key> {
+        let delta = own.audit().unlisted_upload(listing)?;
+        let found = self.location.store.head(&delta.to_string()).await;
+        matches!(found, Ok(None)).then_some(delta)
     }
 
     /// Checks the newest chain for the faults that its names do not show. An outage of the store is no such fault.
