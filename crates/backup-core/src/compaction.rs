@@ -76,8 +76,16 @@ pub fn date(listing: &Listing, chain: &Chain, now: UnixSeconds) -> UnixSeconds {
         .iter()
         .chain([&chain.base])
         .chain(deltas);
+
+    // An excluded snapshot keeps its name, so its replacement needs another.
+    let excluded = listing
+        .excluded()
+        .filter(|name| name.last() == chain.to)
+        .map(|name| name.created().time());
+
     let latest = snapshots
         .map(|snapshot| snapshot.named_time().max(listing.date(snapshot)))
+        .chain(excluded)
         .max()
         .and_then(UnixSeconds::of);
     let date = latest.map_or(now, |latest| latest.next().min(now));

@@ -1,5 +1,6 @@
 //! Restores to a revision or a time. Unless a test sets its own timestamps, revision N was written at second 10 N.
 
+use druid_backup_core::names::UnixSeconds;
 use druid_backup_core::point::{Cause, Landmark, TimeWarning};
 use druid_backup_core::restorable::Refusal;
 
@@ -295,6 +296,25 @@ fn time_in_a_gap_is_refused_although_snapshot_compactions_ran_in_the_gap() {
 
         assert_eq!(unreachable(&fixture, at_time(600)).0, gap);
     }
+}
+
+#[test]
+fn compaction_does_not_reuse_the_name_of_an_excluded_snapshot() {
+    let (fixture, _) = chain();
+    fixture.source(&fixture.listing(), Target::Latest, |source| {
+        compact(&source, None, second(700), &Unobserved).unwrap()
+    });
+    let excluded = fixture.listing().bases().next().unwrap().key.clone();
+
+    let listing = fixture.listing().excluding([excluded.to_string().as_str()]);
+    let chain = listing.newest().unwrap();
+    let date = druid_backup_core::compaction::date(
+        &listing,
+        &chain,
+        UnixSeconds::of(second(700)).unwrap(),
+    );
+
+    assert_eq!(date, excluded.name.created().next());
 }
 
 #[test]
