@@ -162,7 +162,7 @@ fn replaced_at(timelines: &Timelines, abandoned: &Timeline, now: Timestamp) -> O
 
 /// Returns the timelines whose records are no longer needed, because they precede the selected timeline and every
 /// timeline with snapshots. A store without snapshots keeps all its records, and a restore keeps its record if it was
-/// in progress at the last snapshot of the selected timeline.
+/// in progress at the last snapshot of the selected timeline. A record also stays while it explains a later one.
 pub fn obsolete_records(listing: &Listing) -> impl Iterator<Item = &Timeline> {
     let timelines = listing.timelines();
     let oldest_populated = timelines.populated().next();
@@ -171,6 +171,11 @@ pub fn obsolete_records(listing: &Listing) -> impl Iterator<Item = &Timeline> {
 
     timelines.recorded().filter(move |timeline| {
         let is_in_progress = last_written.is_some_and(|time| timeline.is_restore_in_progress(time));
-        !is_in_progress && oldest_needed.is_some_and(|oldest| timeline.id < oldest)
+        let is_old = |it: &Timeline| oldest_needed.is_some_and(|oldest| it.id < oldest);
+        let explains_later_record = timelines
+            .recorded()
+            .any(|later| !is_old(later) && timelines.needs_record_for(timeline.id, later));
+
+        is_old(timeline) && !is_in_progress && !explains_later_record
     })
 }

@@ -232,9 +232,10 @@ fn may_be_second_writer(other: &Timeline, current: &Timeline, writer: Option<&st
 
 /// Returns whether two timelines have overlapped for longer than the last uploads of a replaced cluster would explain.
 fn ran_concurrently(older: &Timeline, newer: &Timeline) -> bool {
-    newer.extent.as_ref().is_some_and(|newer| {
-        last_written(older).duration_since(newer.began) > MAX_OVERLAP_OF_ONE_CLUSTER
-    })
+    let overlap_start = newer.extent.as_ref().map(|extent| extent.began);
+    let overlap_end = last_written(older).min(last_written(newer));
+    overlap_start
+        .is_some_and(|start| overlap_end.duration_since(start) > MAX_OVERLAP_OF_ONE_CLUSTER)
 }
 
 /// Returns the writer's active timeline, if it has exactly one. A timeline that the writer has left to a second writer

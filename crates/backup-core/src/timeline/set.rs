@@ -162,6 +162,12 @@ impl Timelines {
         })
     }
 
+    /// Returns whether [`Self::end_of_v2`] needs the record of `id`, to disregard a snapshot that `naming` has recorded.
+    pub(crate) fn needs_record_for(&self, id: TimelineId, naming: &Timeline) -> bool {
+        let mut ends = naming.record.iter().flat_map(Record::ends_of_others);
+        ends.any(|(named, end)| named == id && !self.may_have_run_in_v2(id, &end))
+    }
+
     /// Returns a timeline, then its parent, and so on.
     pub fn lineage(&self, id: TimelineId) -> impl Iterator<Item = &Timeline> {
         std::iter::successors(self.get(id), |child| {

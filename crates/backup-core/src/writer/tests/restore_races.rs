@@ -114,3 +114,21 @@ fn crashed_restore_reserves_nothing_after_a_successful_retry() {
 
     assert_eq!(world.restored_by_upstream(), world.clusters[0].writes);
 }
+
+#[test]
+fn record_of_a_failed_restore_stays_while_a_later_record_names_its_snapshot() {
+    let mut world = backed_up();
+    let upload = Upload::start(&mut world);
+    world.objects.insert(upload.key, upload.content);
+    world.set_back(0, 3);
+    world.write(0, 1);
+    world.back_up(0);
+
+    let own = world.listing().on(world.standing(0).timeline);
+    let own_keys: Vec<_> = own.snapshots().iter().map(|it| it.key.clone()).collect();
+    world.objects.retain(|key, _| own_keys.contains(key));
+
+    let listing = world.listing();
+    let obsolete: Vec<_> = obsolete_records(&listing).map(|it| it.id).collect();
+    assert_eq!(obsolete, [FIRST]);
+}

@@ -82,3 +82,18 @@ fn single_writer_needs_no_records() {
         assert_eq!(default_for(&world, None), Some(own));
     }
 }
+
+#[test]
+fn snapshot_of_a_restore_that_no_cluster_has_used_is_no_second_writer() {
+    let mut world = backed_up();
+    let unused = world.add(Writes::new());
+    world.restore(unused, FIRST, 2);
+    world.now += TWO_DAYS;
+    world.write(0, 1);
+    world.full(0);
+    let own = world.standing(0).timeline;
+
+    archive_all_records(&mut world);
+
+    assert_eq!(default_for(&world, Some("0")), Some(own));
+}
