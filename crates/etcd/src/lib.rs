@@ -80,15 +80,17 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// window, a sidecar retains more heap after a snapshot.
 const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 
-/// The window for a member that may be far away. It allows 140 MB/s at a round-trip time of 60 ms, and uses that much
-/// memory only if the reader is slower than the network. An adaptive window would let one stream block the others.
+/// The window for the snapshot of a member that may be far away. It allows 140 MB/s at a round-trip time of 60 ms,
+/// and uses that much memory only if the reader is slower than the network.
 const REMOTE_STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
-/// A client for one member. Clones are cheap and share one connection, which is established on first use.
+/// A client for one member. Clones are cheap and share their connections, which are established on first use.
 #[derive(Clone, Debug)]
 pub struct Client {
     endpoint: Endpoint,
     channel: Channel,
+    /// A second connection with a wide window. On a slow link, a full window would delay the responses to all other calls.
+    snapshot_channel: Option<Channel>,
     http: Http,
     token: Token,
     login: Option<Login>,
@@ -124,53 +126,12 @@ pub struct Snapshot {
 impl Client {
     /// Creates a client that connects lazily. Requires a tokio runtime, and `tls` for an `https` endpoint.
     pub fn new(endpoint: Endpoint, tls: Option<&TlsConfig>) -> Result<Self, Error> {
-        Self::with_window(endpoint, tls, STREAM_WINDOW_BYTES)
-    }
-
-    /// Like [`Self::new`], for downloads over a link with a high latency. Such a client must not read the member's
-    /// database file, because [`live_database`] relies on the smaller window to hold a transaction open.
-    pub fn remote(endpoint: Endpoint, tls: Option<&TlsConfig>) -> Result<Self, Error> {
-        Self::with_window(endpoint, tls, REMOTE_STREAM_WINDOW_BYTES)
-    }
-
-    fn with_window(
-        endpoint: Endpoint,
-        tls: Option<&TlsConfig>,
-        window_bytes: u32,
-    ) -> Result<Self, Error> {
         let http = Http::new(endpoint, tls)?;
         let endpoint = http.endpoint().clone();
-        let failed = |error: tonic::transport::Error| Error {
-            call: "connect",
-            endpoint: endpoint.clone(),
-            kind: error::of_transport(&error),
-        };
-        let mut transport = Channel::from_shared(endpoint.origin())
-            .map_err(|error| Error {
-                call: "connect",
-                endpoint: endpoint.clone(),
-                kind: Kind::Refused(error.to_string()),
-            })?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .tcp_nodelay(true)
-            .initial_stream_window_size(window_bytes)
-            // A slow upload and a hash can each fill the window of a snapshot stream.
-            .initial_connection_window_size(3 * window_bytes)
-            .http2_keep_alive_interval(KEEP_ALIVE);
-        if let (true, Some(tls)) = (endpoint.is_tls(), tls) {
-            let (config, trust) = (
-                tls.grpc.clone().timeout(CONNECT_TIMEOUT),
-                Arc::clone(&tls.trust),
-            );
-            transport = transport
-                .tls_config_with_verifier(config, trust)
-                .map_err(failed)?;
-        }
+
         Ok(Self {
-            channel: match endpoint.socket() {
-                Some(path) => transport.connect_with_connector_lazy(UnixConnector(path.into())),
-                None => transport.connect_lazy(),
-            },
+            channel: lazy_channel(&endpoint, tls, STREAM_WINDOW_BYTES)?,
+            snapshot_channel: None,
             endpoint,
             http,
             token: Token::default(),
@@ -179,6 +140,18 @@ impl Client {
             hasher: None,
             last_origin: Arc::default(),
             lacks_certificate: tls.is_some_and(|tls| !tls.has_certificate),
+        })
+    }
+
+    /// Like [`Self::new`], for snapshots over a link with a high latency. Such a client must not read the member's
+    /// database file, because [`live_database`] relies on the smaller window to hold a transaction open.
+    pub fn remote(endpoint: Endpoint, tls: Option<&TlsConfig>) -> Result<Self, Error> {
+        let client = Self::new(endpoint, tls)?;
+        let channel = lazy_channel(&client.endpoint, tls, REMOTE_STREAM_WINDOW_BYTES)?;
+
+        Ok(Self {
+            snapshot_channel: Some(channel),
+            ..client
         })
     }
 
@@ -711,12 +684,18 @@ impl Client {
 
     /// Streams a snapshot of the database. The last 32 bytes are the SHA-256 of the preceding bytes.
     pub async fn snapshot(&self, deadline: Duration) -> Result<Snapshot, Error> {
+        let channel = self.snapshot_channel.as_ref().unwrap_or(&self.channel);
+        let downloader = &Self {
+            channel: channel.clone(),
+            ..self.clone()
+        };
+
         let request = pb::SnapshotRequest {};
         let stream = self
             .call_as_user(
                 "Snapshot",
                 deadline,
-                ask!(self.maintenance, snapshot, request),
+                ask!(downloader.maintenance, snapshot, request),
             )
             .await?;
         Ok(Snapshot {
@@ -876,6 +855,39 @@ impl Client {
     fn auth(&self) -> pb::auth_client::AuthClient<AuthChannel> {
         pb::auth_client::AuthClient::with_interceptor(self.channel.clone(), self.token.clone())
     }
+}
+
+/// Returns a channel that connects on first use.
+fn lazy_channel(
+    endpoint: &Endpoint,
+    tls: Option<&TlsConfig>,
+    window_bytes: u32,
+) -> Result<Channel, Error> {
+    let failed = |kind| Error {
+        call: "connect",
+        endpoint: endpoint.clone(),
+        kind,
+    };
+
+    let mut transport = Channel::from_shared(endpoint.origin())
+        .map_err(|error| failed(Kind::Refused(error.to_string())))?
+        .connect_timeout(CONNECT_TIMEOUT)
+        .tcp_nodelay(true)
+        .initial_stream_window_size(window_bytes)
+        // A slow upload and a hash can each fill the window of a snapshot stream.
+        .initial_connection_window_size(3 * window_bytes)
+        .http2_keep_alive_interval(KEEP_ALIVE);
+    if let (true, Some(tls)) = (endpoint.is_tls(), tls) {
+        let config = tls.grpc.clone().timeout(CONNECT_TIMEOUT);
+        transport = transport
+            .tls_config_with_verifier(config, Arc::clone(&tls.trust))
+            .map_err(|error| failed(error::of_transport(&error)))?;
+    }
+
+    Ok(match endpoint.socket() {
+        Some(path) => transport.connect_with_connector_lazy(UnixConnector(path.into())),
+        None => transport.connect_lazy(),
+    })
 }
 
 /// Adds a hint about client certificates. A member that requires one closes the connection, and its TLS alert may be
