@@ -57,6 +57,8 @@ pub(super) struct Running {
     flush: Flush,
     /// Whether a flush that started after the shutdown request has completed.
     shutdown_flushed: bool,
+    /// Whether the watch was still delivering while the last revision query of a shutdown failed.
+    may_have_backlog: bool,
     /// The revision returned for the latest flush, and the time of the query.
     last_query: Option<(Revision, Timestamp)>,
     next_delta: Timestamp,
@@ -117,6 +119,8 @@ enum Flush {
         sequence: u64,
         /// The highest revision observed before the query. Used to detect a regression.
         highest_observed: Option<Revision>,
+        /// The last delivered revision when the query began.
+        watched: Option<Revision>,
     },
     AwaitingWatch {
         at: Timestamp,
@@ -172,6 +176,7 @@ impl Running {
             seal_barriers: barrier.into_iter().collect(),
             flush: Flush::None,
             shutdown_flushed: false,
+            may_have_backlog: false,
             last_query: None,
             // Flush immediately to back up the changes made while no watch was open.
             next_delta: now,
@@ -231,6 +236,9 @@ impl Running {
             (Some(covered), Some(last)) if takes_deltas && covered < last => Some(format!(
                 "revisions {} to {last} were not stored",
                 covered.next()
+            )),
+            (Some(covered), _) if self.may_have_backlog => Some(format!(
+                "revisions after {covered} may not have been stored"
             )),
             (Some(_), _) => {
                 let is_only_copy = |it: &&FullSnapshotReason| {
@@ -408,6 +416,7 @@ impl Running {
             at: now,
             sequence: shared.sequence,
             highest_observed: self.highest_observed(),
+            watched: self.watched_through(),
         };
         shared.emit(Action::QueryRevision);
     }
@@ -421,11 +430,13 @@ impl Running {
             at,
             sequence,
             highest_observed,
+            ..
         } = self.flush
         else {
             return Ok(());
         };
         shared.failing.clear(Op::Revision);
+        self.may_have_backlog = false;
         if Some(etcd) < highest_observed {
             return Err(RevisionRegressed);
         }
@@ -441,19 +452,36 @@ impl Running {
     }
 
     fn on_revision_failed(&mut self, why: String, shared: &mut Shared, moment: Moment) {
-        let Flush::QueryingRevision { at, sequence, .. } = self.flush else {
+        let Flush::QueryingRevision {
+            at,
+            sequence,
+            watched,
+            ..
+        } = self.flush
+        else {
             return;
         };
         shared.record_failure(Op::Revision, why, moment);
-        self.flush = match self.watched_through() {
-            // etcd is unavailable during shutdown, so flush the events that were already received.
-            Some(goal) if shared.stop_deadline.is_some() => Flush::AwaitingWatch {
-                at,
-                sequence,
-                goal,
-                watched: Some(goal),
-            },
-            Some(_) | None => Flush::None,
+        self.flush = Flush::None;
+
+        let (Some(deadline), Some(goal)) = (shared.catch_up_deadline, self.watched_through())
+        else {
+            return;
+        };
+
+        // On a slow link, the response waits behind the events of the watch.
+        self.may_have_backlog = self.watch == WatchState::Open && Some(goal) > watched;
+        if self.may_have_backlog && moment.now < deadline {
+            shared.failing.skip_backoff(Op::Revision, moment.now);
+            return;
+        }
+
+        // The shutdown cannot wait for etcd, so it stores the events that were already received.
+        self.flush = Flush::AwaitingWatch {
+            at,
+            sequence,
+            goal,
+            watched: Some(goal),
         };
     }
 

@@ -715,6 +715,39 @@ fn shutdown_without_etcd_uploads_the_received_events() {
 }
 
 #[test]
+fn shutdown_retries_a_query_that_a_backlog_has_delayed() {
+    let timeout = || Event::RevisionFailed("no response".to_owned());
+    let delayed = || {
+        let mut it = watching();
+        it.on(Event::Stop { deadline: at(61) }, at(1), 0);
+        it.on(spooled(11, 50, 10), at(5), 0);
+        assert_eq!(it.on(timeout(), at(6), 0), [Action::QueryRevision]);
+        it
+    };
+    let store = |it: &mut Snapshotter<_>, last, now| {
+        it.on(Event::Sealed(Some(sealed(1, 11, last))), now, 0);
+        let object = delta(11, last, now);
+        let done = it.on(Event::DeltaDone { id: 1, object }, now, 0);
+        assert_eq!(done.last(), Some(&Action::Finish));
+        it.state(now).incomplete
+    };
+
+    let mut catches_up = delayed();
+    catches_up.on(spooled(11, 99, 20), at(8), 0);
+    let received = catches_up.on(Event::RevisionReceived(r(99)), at(9), 0);
+    assert_eq!(received, [Action::Seal]);
+    assert_eq!(store(&mut catches_up, 99, at(9)), None);
+
+    let mut stays_behind = delayed();
+    stays_behind.on(spooled(11, 70, 20), at(30), 0);
+    assert_eq!(stays_behind.on(timeout(), at(31), 0), [Action::Seal]);
+    assert_eq!(
+        store(&mut stays_behind, 70, at(31)).as_deref(),
+        Some("revisions after 70 may not have been stored: no response")
+    );
+}
+
+#[test]
 fn shutdown_waits_for_a_backlog_during_half_of_its_time() {
     let behind = || {
         let mut it = watching();
