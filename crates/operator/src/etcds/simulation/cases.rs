@@ -630,28 +630,19 @@ fn a_snapshot_is_taken_before_hibernation() {
 #[test]
 fn a_failed_snapshot_does_not_prevent_the_hibernation() {
     case(true, async |it| {
-        it.perform(Action::Busy(300));
-        it.perform(Action::Sleep(0));
-        it.wait(15).await;
-
-        let task = {
-            let cluster = it.cluster();
-            let mut names = cluster.server.all("etcdopstasks").map(|(name, _)| name);
-            names
-                .find(|name| name.starts_with("a-sleep"))
-                .unwrap()
-                .to_owned()
-        };
-        it.cluster()
-            .server
-            .edit("etcdopstasks", &task, it.now, |task| {
-                task["status"] = json!({ "state": "Failed" });
-            });
-        it.wait(45).await;
+        it.edit(0, |etcd| {
+            etcd["spec"]["backup"]["store"]["prefix"] = json!("broken");
+        });
+        it.wait(30).await;
+        it.scale(0, 0);
+        it.wait(60).await;
 
         assert!(it.versions("a").is_empty());
-        let events = it.cluster().server.events.join("\n");
-        assert!(events.contains("HibernationSnapshotFailed"), "{events}");
+        let events = it.cluster().server.events.concat();
+        assert!(
+            events.contains("Hibernating without a full snapshot"),
+            "{events}"
+        );
     });
 }
 

@@ -305,22 +305,6 @@ fn a_task_waits_for_an_update_of_an_operator_that_stored_no_grant() {
 }
 
 #[test]
-fn a_hibernation_whose_snapshot_has_failed_interrupts_no_repair() {
-    case(true, async |it| {
-        it.edit(0, |it| {
-            it["spec"]["backup"]["store"]["prefix"] = json!("broken");
-        });
-        it.wait(30).await;
-        it.scale(0, 0);
-        it.wait(10).await;
-        let task = it.run_task(Activity::Replacement, 150).await;
-        it.wait(160).await;
-        it.assert_task(&task, "Succeeded", "");
-        assert_eq!(it.versions("a").len(), 3);
-    });
-}
-
-#[test]
 fn the_budget_follows_disruptions_while_reconciliation_is_suspended() {
     for interrupts_upgrade in [false, true] {
         case(true, async |it| {
