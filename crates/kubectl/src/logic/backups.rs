@@ -10,6 +10,7 @@ use druid_api::{Etcd, Time};
 use druid_backup_core::catalog::Catalog;
 use druid_backup_core::point::Range;
 use druid_operator_core::etcds::EffectiveSpec;
+use druid_operator_core::etcds::sharing::Role;
 use druid_operator_core::render::Spec;
 use druid_operator_core::status::Lookup;
 use druid_upgrade::etcd::cluster::Answered;
@@ -18,7 +19,9 @@ use k8s_openapi::api::coordination::v1::Lease;
 use serde::Serialize;
 
 use super::doctor::Covered;
-use super::doctor::backups::{identity, lease, store};
+use super::doctor::backups::{
+    SOURCE_TAKES_SNAPSHOTS, identity, is_empty_move_target, lease, store,
+};
 use super::etcd_object::EtcdObject;
 pub use super::no_catalog::NoCatalog;
 
@@ -28,10 +31,10 @@ pub fn spec_for_listing(etcd: &EtcdObject) -> Result<Spec, NoCatalog> {
 
     if store(&etcd).is_none() {
         Err(NoCatalog::NoStore)
+    } else if !spec.has_pods() || Role::recorded(etcd.status.as_ref()) == Role::Retired {
+        Err(NoCatalog::NoPods)
     } else if spec.replicas == 0 {
         Err(NoCatalog::Hibernated)
-    } else if !spec.has_pods() {
-        Err(NoCatalog::NoPods)
     } else {
         Ok(spec)
     }
@@ -105,6 +108,9 @@ impl BackupSummary {
         };
 
         match catalog {
+            Ok(_) if is_empty_move_target(etcd, catalog) => {
+                summary.blocker = Some(SOURCE_TAKES_SNAPSHOTS.to_owned());
+            }
             Ok(catalog) => {
                 summary.restorable = restorable_range(etcd, catalog);
                 summary.other_ranges = count_other_ranges(catalog);

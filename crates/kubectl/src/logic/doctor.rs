@@ -183,6 +183,9 @@ pub struct Report {
     pub members_asked: bool,
     /// The desired number of members; 0 while hibernated.
     pub replicas: i64,
+    /// Whether the cluster has moved to another Etcd, so that this one can never start again.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub retired: bool,
     pub members: Vec<Member>,
     pub cluster: Cluster,
     /// Bugs and vulnerabilities of the members' etcd versions. They do not affect the verdict.

@@ -30,7 +30,11 @@ pub struct StatusReport {
     /// The activity during which clients are not served as planned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub planned_outage: Option<String>,
+    /// Whether the Etcd runs no member. This includes a retired Etcd.
     pub hibernated: bool,
+    /// Whether the cluster has moved to another Etcd.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub retired: bool,
     /// The URL of the client Service, or the URLs of externally managed members.
     pub endpoints: Answered<Vec<String>>,
     /// The known versions of the members, or else their last reported versions.
@@ -78,6 +82,7 @@ impl StatusReport {
             verdict: report.verdict,
             planned_outage: report.planned_outage.clone(),
             hibernated,
+            retired: report.retired,
             endpoints: endpoints(etcd),
             versions: versions(etcd, &report.members),
             operations: operations::unfinished(observed, &report),

@@ -152,6 +152,7 @@ impl Availability<'_> {
 
         AbsentPod {
             name: member.pod.clone(),
+            node: shown.and_then(|shown| shown.node.clone()),
             state,
             problem: self.assessed.problem(&member.pod).cloned(),
         }

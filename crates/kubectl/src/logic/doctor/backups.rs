@@ -2,7 +2,9 @@
 
 use druid_api::conditions::{self, Kind};
 use druid_api::{Etcd, EtcdStatus, Time};
+use druid_backup_core::catalog::Catalog;
 use druid_operator_core::assessment::BackupHealth;
+use druid_operator_core::etcds::sharing::Role;
 use druid_operator_core::leases::renew_time;
 use druid_operator_core::render::Identity;
 use druid_operator_core::status::Lookup;
@@ -14,6 +16,8 @@ use serde::Serialize;
 use super::DoctorInputs;
 use super::cluster::Cluster;
 use super::finding::{BackupFault, Finding};
+use crate::logic::etcd_object::EtcdObject;
+use crate::logic::no_catalog::NoCatalog;
 
 /// The last revision that a snapshot covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -36,6 +40,20 @@ pub struct Backups {
     pub revisions_behind: Answered<i64>,
     /// The status of the `BackupReady` condition.
     pub ready: Option<String>,
+}
+
+/// Why the store of a move's target can be empty.
+pub(crate) const SOURCE_TAKES_SNAPSHOTS: &str =
+    "during a move, the Etcd with the leader takes the snapshots; check the backups of the source";
+
+/// Returns whether the Etcd is the target of a move, and has no snapshot of its own yet.
+pub(crate) fn is_empty_move_target(
+    etcd: &EtcdObject,
+    catalog: &Result<Catalog, NoCatalog>,
+) -> bool {
+    let status = etcd.readable().and_then(|etcd| etcd.status.as_ref());
+    let is_empty = catalog.as_ref().is_ok_and(|it| it.timelines.is_empty());
+    Role::recorded(status) == Role::Target && is_empty
 }
 
 /// Returns `None` without a backup store.

@@ -730,6 +730,8 @@ impl From<Risk> for Finding {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AbsentPod {
     pub name: String,
+    /// `None` if the pod is not scheduled, or unknown.
+    pub node: Option<String>,
     /// Why the pod is not ready. `None` if it is ready, or unknown.
     pub state: Option<String>,
     pub problem: Option<PodProblem>,

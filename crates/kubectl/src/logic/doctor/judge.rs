@@ -8,6 +8,7 @@ use druid_common::schedule::CronSchedule;
 use druid_operator_core::assessed::{Assessed, Objects};
 use druid_operator_core::assessment::{BACKUP_FAILED, BackupHealth};
 use druid_operator_core::etcds::risks::{Risk, RiskInputs, SeenNodes};
+use druid_operator_core::etcds::sharing::Role;
 use druid_operator_core::maintenance::{NO_SPACE_ALARM, Reports, diverged_pods};
 use druid_operator_core::ops_task::Task;
 use druid_operator_core::render::{Spec, SpecError};
@@ -22,7 +23,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube_core::ResourceExt as _;
 
 use super::availability::Availability;
-use super::backups::{Backups, backups};
+use super::backups::{Backups, SOURCE_TAKES_SNAPSHOTS, backups, is_empty_move_target};
 use super::cluster::cluster;
 use super::corruption::CorruptionInputs;
 use super::finding::{BackupFault, EvidenceSource, Finding};
@@ -108,6 +109,7 @@ pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
         planned_outage: assessment.and_then(|it| Some(it.planned_outage()?.to_string())),
         members_asked: observed.live.is_some(),
         replicas: in_effect.spec.replicas.0,
+        retired: Role::recorded(Some(&status)) == Role::Retired,
         backups: backups(observed, in_effect, &status, &cluster),
         databases: databases::databases(observed, in_effect),
         certificates: observed
@@ -530,6 +532,13 @@ impl Judge {
         let Some(assessed) = subject.assessed else {
             return self.check_hibernated_backup(status);
         };
+
+        // A snapshot that the target has attempted and failed is still a finding.
+        let health = assessed.assessment.backups.as_ref();
+        let is_failing = health.is_some_and(|health| health.truth() == Truth::False);
+        if is_empty_move_target(&observed.etcd, &observed.catalog) && !is_failing {
+            return self.gap("the backups of the move's source", SOURCE_TAKES_SNAPSHOTS);
+        }
 
         self.check_catalog(observed);
         for result in store_access::checks(etcd, &backups.store, &observed.access) {

@@ -31,6 +31,8 @@ pub struct Member {
     pub why: Option<String>,
     #[serde(skip)]
     pub(super) pod_ready: Option<bool>,
+    #[serde(skip)]
+    pub(super) node: Option<String>,
 }
 
 struct Sources<'a> {
@@ -86,6 +88,10 @@ impl Sources<'_> {
                 Lookup::Found(pod) => Some(pod::state(pod) == PodState::Ready),
                 Lookup::Missing => Some(false),
                 Lookup::Unknown(_) => None,
+            },
+            node: match &pod {
+                Lookup::Found(pod) => pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+                Lookup::Missing | Lookup::Unknown(_) => None,
             },
         }
     }
@@ -162,12 +168,22 @@ impl Sources<'_> {
         }
     }
 
-    /// The Lease of a stopped member can still name it as the leader.
+    /// Returns whether a member that does not serve is missing from etcd's list, as after a recovery that has skipped it.
+    fn is_unlisted(&self, member: &assessment::Member) -> bool {
+        let membership = live_state(self.observed).map(|live| &live.membership);
+        let Some(Answered::Known(listed)) = membership else {
+            return false;
+        };
+        member.serves == Some(false) && listed.iter().all(|entry| entry.name != member.name)
+    }
+
+    /// The Lease of a stopped member can still name it as the leader, or as a voter.
     fn role(&self, member: &assessment::Member) -> Answered<Role> {
         let may_lead = member.serves != Some(false) && !self.has_lost_quorum();
 
         match member.role {
             _ if member.reason == MemberReason::Learner => Answered::Known(Role::Learner),
+            _ if self.is_unlisted(member) => Answered::Unknown("not in the member list".to_owned()),
             Some(leases::Role::Leader) if may_lead => Answered::Known(Role::Leader),
             Some(_) => Answered::Known(Role::Voter),
             None => Answered::Unknown("the member has not reported its role".to_owned()),

@@ -75,7 +75,9 @@ impl Report {
                 format!("{namespace}/{name} needs attention: {}", words.join(", "))
             }
         };
-        if self.replicas == 0 {
+        if self.retired {
+            message.push_str("; it is retired, because its cluster has moved to another Etcd");
+        } else if self.replicas == 0 {
             message.push_str("; it is hibernated");
         } else if !self.members_asked && self.planned_outage.is_none() {
             message

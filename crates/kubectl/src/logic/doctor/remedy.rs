@@ -47,6 +47,26 @@ pub(crate) fn only(say: impl Into<String>) -> Act {
     }
 }
 
+/// A recovery fails while a pod is bound to a lost node, because its etcd may still run.
+fn taint_lost_nodes(down: &[AbsentPod]) -> Option<Act> {
+    let is_on_lost_node = |pod: &&AbsentPod| pod.problem == Some(PodProblem::NodeLost);
+    let lost = down.iter().filter(is_on_lost_node);
+    let mut nodes: Vec<_> = lost.filter_map(|pod| pod.node.as_deref()).collect();
+    nodes.sort_unstable();
+    nodes.dedup();
+
+    (!nodes.is_empty()).then(|| {
+        run(
+            "if the nodes will not return soon, make sure that they are powered off, and release their pods; if the \
+             volumes can move, the quorum returns",
+            format!(
+                "kubectl taint node {} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute",
+                nodes.join(" ")
+            ),
+        )
+    })
+}
+
 const LIST_PVC_WARNINGS: &str =
     "get events --field-selector involvedObject.kind=PersistentVolumeClaim,type=Warning";
 
@@ -349,22 +369,25 @@ impl Target<'_> {
         let mut problems = down.iter().flat_map(|pod| &pod.problem);
         let has_unavailable_node = problems.any(PodProblem::is_node_unavailable);
 
-        all.push(if may_recover && has_unavailable_node {
-            run(
-                "only if the unavailable nodes will not return: follow \
-                 docs/runbooks/quorum-loss.md#recovering-from-lost-nodes, and recover without their members, which loses \
-                 the writes that only they have",
+        if may_recover && has_unavailable_node {
+            all.extend(taint_lost_nodes(down));
+            all.push(run(
+                "only if the unavailable nodes will not return, and their pods stay Pending: recover without their \
+                 members, which loses the writes that only they have; see \
+                 docs/runbooks/quorum-loss.md#recovering-from-lost-nodes",
                 self.druid("recover", "--confirm --allow-data-loss --wait"),
-            )
+            ));
         } else if may_recover {
-            run(
+            all.push(run(
                 "only if a majority has permanently lost its data: recover from the most up-to-date member, or from the \
                  backup if it is newer",
                 self.druid("recover", "--confirm --wait"),
-            )
+            ));
         } else {
-            only("no data is known to be lost; if the members cannot be started, follow docs/runbooks/quorum-loss.md")
-        });
+            all.push(only(
+                "no data is known to be lost; if the members cannot be started, follow docs/runbooks/quorum-loss.md",
+            ));
+        }
         all
     }
 
@@ -459,16 +482,19 @@ impl Target<'_> {
         let release = format!(
             r#"patch secret {secret} --type merge -p '{{"metadata":{{"finalizers":null}}}}'"#
         );
+        let create = if self.has_managed_tls {
+            "create the Secret again, unless it is a managed certificate, which the operator reissues"
+        } else {
+            "create the Secret again"
+        };
+
         vec![
             run(
                 "save the Secret; protect that file, and delete it afterwards",
                 format!("{save} > {secret}.json"),
             ),
             run("complete the deletion", self.kubectl(&release)),
-            run(
-                "create the Secret again",
-                format!("kubectl create -f {secret}.json"),
-            ),
+            run(create, format!("kubectl create -f {secret}.json")),
         ]
     }
 

@@ -54,6 +54,10 @@ impl StatusReport {
 
     fn headline(&self, colours: Colours) -> Line {
         let health = match (self.verdict, self.hibernated) {
+            (OverallHealth::Action, _) if self.retired => "is retired, and needs attention",
+            (OverallHealth::Healthy | OverallHealth::Unknown, _) if self.retired => {
+                "is retired: its cluster has moved to another Etcd"
+            }
             (OverallHealth::Action, true) => "is hibernated, and needs attention",
             (OverallHealth::Healthy | OverallHealth::Unknown, true) => "is hibernated",
             (OverallHealth::Action, false) => "needs attention",

@@ -1,6 +1,7 @@
 //! Tests which absences are problems, and which remedies they get.
 
 use druid_kubectl::logic::doctor::{OptionalCheck, ReferencedSecret};
+use druid_kubectl::logic::status::StatusReport;
 use druid_operator_core::render::SecretReference;
 use druid_sidecar_core::backup_report::failure_patch;
 use std::time::Duration;
@@ -143,6 +144,37 @@ fn data_is_deleted_only_if_its_node_is_unavailable() {
 }
 
 #[test]
+fn lost_nodes_are_tainted_before_the_recovery() {
+    let on_lost_node = |ordinal| {
+        let mut pod = pod(ordinal);
+        pod["spec"]["nodeName"] = json!(format!("node-{ordinal}"));
+        pod["status"]["conditions"] = json!([
+            { "type": "Ready", "status": "False" },
+            { "type": "ContainersReady", "status": "True" },
+        ]);
+        pod
+    };
+    let taint =
+        "kubectl taint node node-1 node-2 node.kubernetes.io/out-of-service=nodeshutdown:NoExecute";
+
+    let lost = report(etcd(), &[pod(0), on_lost_node(1), on_lost_node(2)]);
+    let steps = commands(&lost);
+    let next = steps.iter().skip_while(|step| **step != taint).nth(1);
+    assert!(
+        next.is_some_and(|step| step.contains("--allow-data-loss")),
+        "{steps:?}"
+    );
+
+    let released = report(etcd(), &[pod(0), unscheduled(1), unscheduled(2)]);
+    assert!(deletes_data(&released));
+    assert!(
+        !commands(&released)
+            .iter()
+            .any(|step| step.contains("taint"))
+    );
+}
+
+#[test]
 fn no_recovery_is_advised_if_the_tasks_are_unreadable() {
     let mut seen = quorumless();
     seen.tasks = Lookup::Unknown("forbidden".to_owned());
@@ -281,6 +313,67 @@ fn move_is_a_note_and_no_failure_tolerance_is_claimed_during_it() {
     let degraded = report(moving(), &[pod(0), pod(1), killed(2, "etcd", "Error")]);
     assert_eq!(codes(&degraded), ["MemberDown", "ClusterShared"]);
     assert!(!degraded.findings[0].what.contains("tolerate"));
+}
+
+#[test]
+fn empty_store_of_a_move_target_points_to_the_source() {
+    let mut seen = healthy();
+    seen.etcd = with_condition("ClusterShared", "True", "MoveTarget").into();
+    seen.leases = Lookup::Missing;
+    seen.catalog = Ok(Catalog {
+        blocker: Some("no snapshots found".to_owned()),
+        timelines: Vec::new(),
+        ..overview::intact()
+    });
+
+    let report = diagnose(&seen, now());
+    let mut gaps = report.unknown.iter();
+    assert!(gaps.any(|gap| gap.what == "the backups of the move's source"));
+
+    let blocker = StatusReport::new(&seen, now()).backups.blocker.unwrap();
+    assert!(blocker.starts_with("during a move"), "{blocker}");
+}
+
+#[test]
+fn retired_etcd_is_not_described_as_hibernated() {
+    let mut etcd = with_condition("ClusterShared", "False", "Retired");
+    etcd["spec"]["replicas"] = json!(0);
+    let seen = DoctorInputs {
+        etcd: etcd.into(),
+        pods: found(json!([])),
+        ..healthy()
+    };
+
+    let doctor = diagnose(&seen, now()).text(now(), Colours::Off);
+    let status = StatusReport::new(&seen, now()).text(now(), Colours::Off);
+    for text in [doctor.to_string(), status.to_string()] {
+        assert!(
+            text.contains("is retired") && !text.contains("hibernated"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn member_that_a_recovery_has_skipped_is_no_voter() {
+    let mut state = live();
+    state
+        .members
+        .insert(name(2), Answer::Silent("timeout".to_owned()));
+    if let Answered::Known(listed) = &mut state.membership {
+        listed.retain(|entry| entry.name != name(2));
+    }
+    let seen = DoctorInputs {
+        live: Some(state),
+        pods: found(json!([pod(0), pod(1), unscheduled(2)])),
+        ..healthy()
+    };
+
+    let role = &diagnose(&seen, now()).members[2].role;
+    assert_eq!(
+        *role,
+        Answered::Unknown("not in the member list".to_owned())
+    );
 }
 
 #[test]
