@@ -143,6 +143,16 @@ pub fn start(value: &str) -> Value {
     json!({"metadata": {"annotations": {START: value}}})
 }
 
+/// Returns the patch that removes the [`START`] annotation, or `None` if the Lease has none. The patch conflicts with a
+/// later message.
+pub fn withdraw_start(lease: &Value) -> Option<Value> {
+    let metadata = &lease["metadata"];
+    metadata["annotations"][START].as_str()?;
+
+    let version = &metadata["resourceVersion"];
+    Some(json!({"metadata": {"resourceVersion": version, "annotations": {START: null}}}))
+}
+
 /// Returns the patch that renews the Lease of a running member.
 pub fn heartbeat(beat: &Heartbeat, now: Timestamp) -> Value {
     let role = if beat.leads { "Leader" } else { "Member" };

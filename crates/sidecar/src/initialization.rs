@@ -96,7 +96,13 @@ impl Initialization {
         let initializer = Arc::clone(&self.initializer);
         let status = self.status.clone();
         tokio::spawn(async move {
-            status.send_replace(initializer.run_and_report(request).await);
+            let outcome = Arc::clone(&initializer).run_and_report(request).await;
+            status.send_replace(outcome);
+
+            // This follows the result, because the API server may depend on this member.
+            if outcome == Status::Successful {
+                initializer.withdraw_start_message().await;
+            }
         });
     }
 
@@ -275,6 +281,13 @@ impl Initializer {
     async fn report_start(&self, message: &str) {
         if let Ok(config) = self.source.member_config() {
             self.leases.report_start(&config.name, message).await;
+        }
+    }
+
+    /// Without a quorum, etcd starts but does not serve, so no heartbeat would remove the reason for an earlier wait.
+    async fn withdraw_start_message(&self) {
+        if let Ok(config) = self.source.member_config() {
+            self.leases.withdraw_start(&config.name).await;
         }
     }
 }

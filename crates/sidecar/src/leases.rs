@@ -204,6 +204,17 @@ impl Leases {
         }
     }
 
+    /// Removes an earlier start message. A failure is not retried, because a heartbeat removes the message too.
+    pub(crate) async fn withdraw_start(&self, member: &MemberName) {
+        if let Some(api) = &self.api
+            && let Ok(current) = api.lease(&member.0, self.deadline).await
+            && let Some(patch) = lease::withdraw_start(&current)
+            && let Err(error) = api.patch(&member.0, &patch, self.deadline).await
+        {
+            tracing::info!(%error, "removing the start message from the Lease failed");
+        }
+    }
+
     pub(super) async fn report_loss(
         &self,
         member: &MemberName,

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use druid_sidecar_core::lease::START;
 use druid_sidecar_core::{corruption, data_loss};
 use nix::sys::signal::Signal;
 use serde_json::json;
@@ -124,6 +125,23 @@ fn member_without_its_volume_waits_for_its_lease_and_rejoins_with_a_new_id() {
     let log = pods.members[2].log("server");
     assert!(log.contains("action=Rejoin"), "{log}");
     assert_eq!(keys(&pods.members[2]), 1);
+}
+
+#[test]
+fn hold_is_no_longer_reported_when_it_ends_without_a_quorum() {
+    let (mut pods, leases) = leased(3);
+    pods.members.iter_mut().for_each(Pod::start);
+    pods.members.iter().for_each(Pod::await_ready);
+    pods.members.iter_mut().for_each(Pod::kill);
+
+    leases.order("a-0", Some("Hold"));
+    pods.members[0].start();
+    await_annotation(&leases, "a-0", START, "on hold");
+
+    leases.order("a-0", None);
+    until("the start message is removed", || {
+        leases.of("a-0")["metadata"]["annotations"][START].is_null()
+    });
 }
 
 #[test]
