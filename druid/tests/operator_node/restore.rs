@@ -146,16 +146,23 @@ fn assert_recreated_task_is_rejected(ns: &Namespace) {
         .find(|it| it["spec"]["config"]["restore"].is_object())
         .unwrap();
     let name = task["metadata"]["name"].as_str().unwrap();
-    let recreate = |record: &str| {
+    let recreate = || {
         restore(ns, name, &task["spec"]["config"]["restore"]);
         let message = await_end(ns, name, "Rejected", "ERR_TASK_REPEATED");
-        assert!(message.contains(record), "{message}");
         ns.kubectl(&["delete", TASKS, name]);
+        message
     };
+
     ns.kubectl(&["delete", TASKS, name]);
-    recreate("ConfigMap main-druid-tasks");
-    ns.kubectl(&["delete", "configmap", "main-druid-tasks"]);
-    recreate("the backup store");
+    let message = recreate();
+    assert!(message.contains("ConfigMap main-druid-tasks"), "{message}");
+
+    // A late reconcile of the deleted task can record it in a new ConfigMap.
+    eventually("the backup store rejects the task", || {
+        let config_map = "configmap/main-druid-tasks";
+        ns.kubectl(&["delete", config_map, "--ignore-not-found"]);
+        recreate().contains("the backup store").then_some(())
+    });
 }
 
 /// Only the writes between the restore and its undo may be missing. They have bumped revisions.
