@@ -51,9 +51,8 @@ pub(crate) fn is_empty_move_target(
     etcd: &EtcdObject,
     catalog: &Result<Catalog, NoCatalog>,
 ) -> bool {
-    let status = etcd.readable().and_then(|etcd| etcd.status.as_ref());
     let is_empty = catalog.as_ref().is_ok_and(|it| it.timelines.is_empty());
-    Role::recorded(status) == Role::Target && is_empty
+    Role::recorded(etcd.status()) == Role::Target && is_empty
 }
 
 /// Returns `None` without a backup store.
