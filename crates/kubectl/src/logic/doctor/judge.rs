@@ -536,8 +536,10 @@ impl Judge {
         // A snapshot that the target has attempted and failed is still a finding.
         let health = assessed.assessment.backups.as_ref();
         let is_failing = health.is_some_and(|health| health.truth() == Truth::False);
-        if is_empty_move_target(&observed.etcd, &observed.catalog) && !is_failing {
-            return self.gap("the backups of the move's source", SOURCE_TAKES_SNAPSHOTS);
+        let relies_on_source =
+            is_empty_move_target(&observed.etcd, &observed.catalog) && !is_failing;
+        if relies_on_source {
+            self.gap("the backups of the move's source", SOURCE_TAKES_SNAPSHOTS);
         }
 
         self.check_catalog(observed);
@@ -552,7 +554,7 @@ impl Judge {
             );
         }
         // No snapshot is taken during a planned outage.
-        if report.planned_outage.is_none() {
+        if report.planned_outage.is_none() && !relies_on_source {
             self.check_backup_health(subject, assessed, backups);
         }
     }

@@ -326,7 +326,13 @@ fn empty_store_of_a_move_target_points_to_the_source() {
         ..overview::intact()
     });
 
+    seen.access = Lookup::Found(Access {
+        sees_other_buckets: Some(true),
+        ..Access::default()
+    });
+
     let report = diagnose(&seen, now());
+    assert!(codes(&report).contains(&"StoreCredentialsWide"));
     let mut gaps = report.unknown.iter();
     assert!(gaps.any(|gap| gap.what == "the backups of the move's source"));
 
