@@ -35,6 +35,8 @@ use crate::report::terminal::Ui;
 
 /// A last resort: each chunk of the stream has a timeout, and the engine limits the total time by database size.
 const TIMEOUT: Duration = Duration::from_hours(6);
+/// The CRC-32 and the length of the content.
+const GZIP_TRAILER_BYTES: u64 = 8;
 
 /// Why the caller has found no member to take the snapshot from.
 type NoMember = Box<dyn std::error::Error + Send + Sync>;
@@ -204,7 +206,7 @@ impl Snapshots {
         let object = taken?.ok_or(TakeError::Skipped)?;
         if self.0.corrupt.load(Ordering::Relaxed) {
             let path = self.0.root.join(object.key.to_string());
-            flip_middle_byte(&path)
+            corrupt_checksum(&path)
                 .map_err(|source| TakeError::InjectCorruption { path, source })?;
         }
         lock(&self.0.taken).insert(name.to_owned(), object);
@@ -248,12 +250,15 @@ fn prefix(name: &str) -> Result<Prefix, NameError> {
     Prefix::parse(name)
 }
 
-fn flip_middle_byte(path: &Path) -> io::Result<()> {
+/// Flips a bit in the CRC-32 at the end of a gzip file. A flip in the compressed data can leave the content intact, for
+/// example if it moves a reference within a run of zeros.
+fn corrupt_checksum(path: &Path) -> io::Result<()> {
     let file = fs::OpenOptions::new().read(true).write(true).open(path)?;
-    let middle = file.metadata()?.len() / 2;
+    let offset = file.metadata()?.len().saturating_sub(GZIP_TRAILER_BYTES);
+
     let mut byte = [0];
-    file.read_exact_at(&mut byte, middle)?;
-    file.write_all_at(&[byte[0] ^ 1], middle)?;
+    file.read_exact_at(&mut byte, offset)?;
+    file.write_all_at(&[byte[0] ^ 1], offset)?;
     file.sync_all()
 }
 
