@@ -12,6 +12,7 @@ use std::time::Duration;
 use druid_backup_core::history::{Fingerprint, History};
 use druid_backup_core::origin::Origin;
 use druid_backup_core::snapshotter::{Spool as Spooled, WatchEnd};
+use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Client, Event as Change, Kind, Watch};
 use druid_etcd_format::Revision;
 use druid_store::codec::Packing;
@@ -32,6 +33,8 @@ pub(crate) struct Options {
     pub(crate) packing: Packing,
     /// The origin of the database when the cluster was located.
     pub(crate) origin: Option<Origin>,
+    /// The member's data directory, if this process can read it.
+    pub(crate) data_dir: Option<DataDir>,
 }
 
 #[derive(Debug)]
@@ -271,7 +274,7 @@ impl CaptureTask {
         let known = known.iter().flatten().find(|it| it.revision == before);
         let history = match known {
             Some(known) => known.compare(etcd),
-            None if origin_of(client)
+            None if origin_of(client, self.options.data_dir.as_ref())
                 .await?
                 .is_some_and(|it| Some(it) != self.options.origin) =>
             {

@@ -1,5 +1,5 @@
-//! Streams a full snapshot from etcd to the backup store, verifying and compressing it in transit. Uses no disk space
-//! and little memory.
+//! Streams a [full snapshot](druid_etcd::full_snapshot) to the backup store, hashing and compressing it in transit. Uses no
+//! disk space and little memory.
 
 use std::io::{self, Write as _};
 use std::sync::Arc;
@@ -10,9 +10,11 @@ use druid_backup_core::listing::{Object, time_of_next_full};
 use druid_backup_core::names::{Key, Name, Prefix, UnixSeconds};
 use druid_backup_core::snapshotter::Event;
 use druid_backup_core::timeline::Timeline;
-use druid_etcd::{Client, Error as EtcdError, Keys, Kind, RangeOptions, Snapshot};
+use druid_etcd::data_dir::DataDir;
+use druid_etcd::full_snapshot::{Checksum, FullSnapshot, FullSnapshotError};
+use druid_etcd::{Client, Error as EtcdError, Keys, Kind, RangeOptions};
 use druid_etcd_format::Revision;
-use druid_etcd_format::snapshot_file::{SnapshotDamage, Trailer};
+use druid_etcd_format::snapshot_file::SnapshotDamage;
 use druid_sidecar_core::metrics::Failure;
 use druid_store::codec::{Packer, Packing, max_compressed_bytes};
 use druid_store::encrypted::upload_name;
@@ -21,6 +23,7 @@ use druid_store::{Store, StoreError};
 use druid_upgrade::etcd::size::read_allowance;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use super::meter::{Channel, Meter};
@@ -33,6 +36,8 @@ pub struct Request {
     pub previous: Option<Name>,
     /// Without quorum, the snapshot is named after the revision that the member has applied.
     pub has_quorum: bool,
+    /// The member's data directory, from which the snapshot is copied if possible.
+    pub data_dir: Option<DataDir>,
     pub packing: Packing,
     /// Number of compression threads.
     pub threads: usize,
@@ -51,6 +56,8 @@ pub struct Request {
 pub enum FullError {
     #[error(transparent)]
     Etcd(#[from] EtcdError),
+    #[error(transparent)]
+    Source(#[from] FullSnapshotError),
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("checksum mismatch in the snapshot from {endpoint}; nothing was uploaded")]
@@ -77,10 +84,16 @@ pub enum FullError {
 }
 
 impl FullError {
+    /// Returns whether the next attempt must not read the database file.
+    pub(crate) fn requires_stream(&self) -> bool {
+        matches!(self, Self::Source(FullSnapshotError::File(_)))
+    }
+
     /// Returns the failure class for metrics.
     pub(crate) fn class(&self) -> Failure {
         match self {
             Self::Etcd(_)
+            | Self::Source(_)
             | Self::Digest { .. }
             | Self::Short { .. }
             | Self::TimedOut(_)
@@ -97,8 +110,8 @@ impl FullError {
 const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Extra time for the store to abort an upload.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of 32 KiB chunks buffered between the stream and the compressor. The compressor has the long queue, because
-/// glibc returns its large blocks to the kernel, but can retain the heap that small chunks have used.
+/// Number of chunks buffered between the source and the compressor. The compressor has the long queue, because glibc
+/// returns its large blocks to the kernel, but can retain the heap that the stream's chunks of 32 KiB have used.
 const BUFFERED_CHUNKS: usize = 8;
 
 /// Input for the compressor. A channel that closes without `End` cancels the snapshot.
@@ -124,26 +137,24 @@ pub async fn take(
             return Ok(None);
         }
         send_event(events, Event::FullNamed { named }).await;
-        let mut stream = client.snapshot(ETCD_CALL_TIMEOUT).await?;
-        let first = stream.next(ETCD_CALL_TIMEOUT).await?;
-        // The content is fixed before the first bytes are sent, so this revision is an upper bound.
+        let dir = request.data_dir.as_ref();
+        let snapshot = client.full_snapshot(dir, ETCD_CALL_TIMEOUT).await?;
+        // The content is fixed by now, so this revision is an upper bound.
         let upper_bound = revision(request, client).await?;
         if let Some(missing) = request.missing_revision {
             require_visible_gap(missing, client).await?;
         }
         send_event(events, Event::FullStreamStarted { upper_bound }).await;
-        Ok::<_, FullError>(Some((named, stream, first)))
+        Ok::<_, FullError>(Some((named, snapshot)))
     };
     let named = timeout_at(until, begin).await;
-    let Some((named, stream, first)) =
-        named.map_err(|_| FullError::TimedOut(request.timeout))??
-    else {
+    let Some((named, snapshot)) = named.map_err(|_| FullError::TimedOut(request.timeout))?? else {
         return Ok(None);
     };
     let name = upload_name(store.as_ref(), name(request, named)?);
     let key = Key::new(&request.prefix, name).in_layout(request.timeline.layout());
-    let first = first.unwrap_or_default();
-    let bytes = stream_to_store(request, stream, first, store, &key, until, cancel).await?;
+    let endpoint = client.endpoint().to_string();
+    let bytes = stream_to_store(request, snapshot, endpoint, store, &key, until, cancel).await?;
     Ok(Some(Object {
         key,
         bytes: Some(bytes),
@@ -194,32 +205,32 @@ async fn send_event(events: &mpsc::Sender<Event>, event: Event) {
     let _ = events.send(event).await;
 }
 
-/// Runs three stages concurrently: reading the stream, compression on a blocking thread, and the upload.
+/// Runs three stages concurrently: reading the snapshot, compression on a blocking thread, and the upload.
 async fn stream_to_store(
     request: &Request,
-    stream: Snapshot,
-    first: Bytes,
+    snapshot: FullSnapshot,
+    endpoint: String,
     store: &Arc<dyn Store>,
     key: &Key,
     until: Instant,
     cancel: oneshot::Receiver<()>,
 ) -> Result<u64, FullError> {
-    let endpoint = stream.endpoint().to_string();
-    let total = first.len() as u64 + stream.remaining();
+    let total = snapshot.database_bytes();
     let allowance = read_allowance(total);
     let (until, timeout) = (until + allowance, request.timeout + allowance);
     let (sink, mut body) = Sink::new(Some(max_compressed_bytes(total)));
     body.timeline = Some(request.timeline.record_digest());
     let (chunks, received) = mpsc::channel(BUFFERED_CHUNKS);
     let packing = (request.packing, request.threads);
-    let work = tokio::task::spawn_blocking(move || pack(received, packing, sink, endpoint));
+    let checksum = snapshot.checksum();
+    let work = spawn_blocking(move || pack(received, packing, checksum, sink, endpoint));
     let key = key.to_string();
     let put = store.put(&key, body);
     let feeding = async {
         let meter = Meter::new(request.progress);
-        meter.start("taking a full snapshot", Some(total));
+        meter.start(activity(&snapshot), Some(total));
         let fed = tokio::select! {
-            fed = feed(stream, first, &chunks, &meter) => fed.map_err(FullError::from),
+            fed = feed(snapshot, &chunks, &meter) => fed.map_err(FullError::from),
             _ = cancel => Err(FullError::Cancelled),
             () = tokio::time::sleep_until(until) => Err(FullError::TimedOut(timeout)),
         };
@@ -244,32 +255,38 @@ async fn stream_to_store(
     }
 }
 
+/// Names the stage for a progress report.
+pub(crate) fn activity(snapshot: &FullSnapshot) -> &'static str {
+    if snapshot.is_from_file() {
+        "taking a full snapshot from the database file"
+    } else {
+        "taking a full snapshot"
+    }
+}
+
 async fn feed(
-    mut stream: Snapshot,
-    first: Bytes,
+    mut snapshot: FullSnapshot,
     chunks: &mpsc::Sender<Chunk>,
     meter: &Meter,
-) -> Result<(), EtcdError> {
-    let mut next = Some(first);
-    while let Some(chunk) = next {
+) -> Result<(), FullSnapshotError> {
+    while let Some(chunk) = snapshot.next().await? {
         meter.add(chunk.len() as u64);
         if chunks.send(Chunk::Bytes(chunk)).await.is_err() {
             return Ok(());
         }
-        next = stream.next(ETCD_CALL_TIMEOUT).await?;
     }
     Ok(())
 }
 
-/// Verifies and compresses the stream. Its last 32 bytes are the SHA-256 of the preceding bytes.
+/// Compresses the snapshot, and verifies or appends its checksum.
 fn pack(
     mut chunks: mpsc::Receiver<Chunk>,
     (packing, threads): (Packing, usize),
+    mut checksum: Checksum,
     sink: Sink,
     endpoint: String,
 ) -> Result<(), FullError> {
     let mut packer = Packer::new(packing, threads, sink).map_err(FullError::Pack)?;
-    let mut trailer = Trailer::new();
     loop {
         let chunk = match chunks.blocking_recv() {
             Some(Chunk::Bytes(chunk)) => chunk,
@@ -277,15 +294,18 @@ fn pack(
             None => return Err(FullError::Cancelled),
         };
         packer.write_all(&chunk).map_err(FullError::Pack)?;
-        trailer.feed(&chunk);
+        checksum.feed(&chunk);
     }
-    if let Err(damage) = trailer.finish() {
-        return Err(if let SnapshotDamage::Size { bytes } = damage {
+
+    let ending = checksum.finish().map_err(|damage| {
+        if let SnapshotDamage::Size { bytes } = damage {
             FullError::Short { endpoint, bytes }
         } else {
             FullError::Digest { endpoint }
-        });
-    }
+        }
+    })?;
+    packer.write_all(&ending).map_err(FullError::Pack)?;
+
     let sink = packer.finish().map_err(FullError::Pack)?;
     sink.end().map_err(FullError::Pack)
 }

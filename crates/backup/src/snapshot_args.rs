@@ -2,7 +2,6 @@
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
-use std::thread::available_parallelism;
 use std::time::Duration;
 
 use clap::ArgAction::Set;
@@ -12,7 +11,7 @@ use druid_backup_core::names::Prefix;
 use druid_backup_core::retention::{self, FullSnapshotPolicy};
 use druid_backup_core::snapshotter::Config;
 use druid_common::schedule::{CronSchedule, ScheduleError};
-use druid_store::codec::Packing;
+use druid_store::codec::{Packing, compression_threads};
 use druid_store::flags::Provider;
 use druid_util::backoff::Backoff;
 use druid_util::duration::GoDuration;
@@ -124,14 +123,8 @@ pub fn parts_of(provider: Provider) -> Parts {
 
 /// Shorter periods disable delta snapshots. Garbage collection is also disabled at exactly this period.
 const MIN_PERIOD: Duration = Duration::from_secs(1);
-/// Leaves the remaining CPUs to etcd and the upload.
-const MAX_COMPRESSION_THREADS: usize = 4;
 /// Applies if the limit is not positive, as in etcd-backup-restore.
 const DEFAULT_DELTA_LIMIT: u64 = 10 << 20;
-
-pub(crate) fn compression_threads() -> usize {
-    available_parallelism().map_or(1, |it| it.get().min(MAX_COMPRESSION_THREADS))
-}
 
 impl SnapshotArgs {
     /// Returns the compression for new snapshots. Reading supports every codec.

@@ -49,7 +49,7 @@ pub struct SnapshotterOptions {
     pub parts: Parts,
     /// `<namespace>/<Etcd name>`, for timeline records.
     pub writer: Option<String>,
-    /// The data directory of the member, if this process is its sidecar.
+    /// The data directory of the member, if this process can read it.
     pub data_dir: Option<DataDir>,
 }
 
@@ -60,6 +60,7 @@ impl SnapshotterOptions {
             timeline: listing.timeline().clone(),
             previous: listing.tail().0.map(|it| it.key.name.clone()),
             has_quorum: true,
+            data_dir: self.data_dir.clone(),
             packing: self.packing,
             threads: self.threads,
             is_final: false,

@@ -45,7 +45,7 @@ pub(super) enum Hasher {
 }
 
 impl Client {
-    /// Computes hashes, and reads the auth state and the origin, from the member's database file.
+    /// Computes hashes, and reads the auth state, from the member's database file.
     #[must_use]
     pub fn with_database(mut self, path: PathBuf) -> Self {
         self.hasher = Some(Arc::new(Hasher::File(path)));

@@ -14,6 +14,7 @@ pub mod defragment;
 pub mod endpoint;
 mod error;
 pub mod etcdctl;
+pub mod full_snapshot;
 pub mod hashing;
 mod http;
 pub mod live_database;
@@ -143,8 +144,7 @@ impl Client {
         })
     }
 
-    /// Like [`Self::new`], for snapshots over a link with a high latency. Such a client must not read the member's
-    /// database file, because [`live_database`] relies on the smaller window to hold a transaction open.
+    /// Like [`Self::new`], for snapshots over a link with a high latency.
     pub fn remote(endpoint: Endpoint, tls: Option<&TlsConfig>) -> Result<Self, Error> {
         let client = Self::new(endpoint, tls)?;
         let channel = lazy_channel(&client.endpoint, tls, REMOTE_STREAM_WINDOW_BYTES)?;
@@ -685,19 +685,20 @@ impl Client {
     /// Streams a snapshot of the database. The last 32 bytes are the SHA-256 of the preceding bytes.
     pub async fn snapshot(&self, deadline: Duration) -> Result<Snapshot, Error> {
         let channel = self.snapshot_channel.as_ref().unwrap_or(&self.channel);
-        let downloader = &Self {
-            channel: channel.clone(),
-            ..self.clone()
-        };
+        self.snapshot_over(channel, deadline).await
+    }
 
-        let request = pb::SnapshotRequest {};
-        let stream = self
-            .call_as_user(
-                "Snapshot",
-                deadline,
-                ask!(downloader.maintenance, snapshot, request),
-            )
-            .await?;
+    async fn snapshot_over(
+        &self,
+        channel: &Channel,
+        deadline: Duration,
+    ) -> Result<Snapshot, Error> {
+        let ask = || {
+            let mut stub = self.maintenance_over(channel);
+            async move { stub.snapshot(pb::SnapshotRequest {}).await }
+        };
+        let stream = self.call_as_user("Snapshot", deadline, ask).await?;
+
         Ok(Snapshot {
             client: self.clone(),
             stream,
@@ -846,8 +847,15 @@ impl Client {
     }
 
     fn maintenance(&self) -> pb::maintenance_client::MaintenanceClient<AuthChannel> {
+        self.maintenance_over(&self.channel)
+    }
+
+    fn maintenance_over(
+        &self,
+        channel: &Channel,
+    ) -> pb::maintenance_client::MaintenanceClient<AuthChannel> {
         pb::maintenance_client::MaintenanceClient::with_interceptor(
-            self.channel.clone(),
+            channel.clone(),
             self.token.clone(),
         )
     }

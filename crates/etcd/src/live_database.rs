@@ -1,4 +1,4 @@
-//! Reads the database of a running member, for a hash, a scan or its origin.
+//! Reads the database of a running member, for a full snapshot, a hash, a scan or its origin.
 //!
 //! A snapshot stream holds a read transaction until its last byte is sent, and bbolt neither changes nor reuses the
 //! pages of an open transaction. The stream begins with the meta pages of that transaction. While the stream is paused,
@@ -6,6 +6,8 @@
 //!
 //! The stream of a small database can end within the buffers, so a scan copies such a database from the stream.
 
+mod identity;
+mod member_file;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +27,8 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::task::{JoinError, spawn_blocking};
 
+pub use self::identity::OtherFile;
+pub(crate) use self::member_file::MemberFile;
 use crate::data_dir::DataDir;
 use crate::{Client, Error, STREAM_WINDOW_BYTES, Snapshot};
 
@@ -49,6 +53,10 @@ pub enum LiveReadError {
     File { path: PathBuf, source: FileError },
     #[error("the database is too small for a paused snapshot stream")]
     TooSmall,
+    #[error("{}: {reason}", path.display())]
+    OtherFile { path: PathBuf, reason: OtherFile },
+    #[error("etcd has ended the snapshot stream early, as it does behind a proxy")]
+    EndedEarly,
     #[error("the snapshot stream is incomplete: {0}")]
     Stream(#[from] SnapshotDamage),
     #[error(transparent)]
@@ -96,7 +104,8 @@ pub(crate) struct Transaction {
 
 impl Transaction {
     pub(crate) async fn begin(client: &Client, deadline: Duration) -> Result<Self, Error> {
-        let mut stream = client.snapshot(deadline).await?;
+        // A wider window would let the stream end while it seems to be paused.
+        let mut stream = client.snapshot_over(&client.channel, deadline).await?;
 
         let mut head = Vec::new();
         while head.len() < Extent::HEAD

@@ -4,15 +4,14 @@
 //! searches a snapshot stream. To prove that there is no origin, that search must reach the tree of buckets, which can
 //! be at the end of the database. Its result is therefore kept until etcd restarts, which every restore requires.
 
-use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use druid_backup_core::origin::Origin;
 
-use super::hashing::Hasher;
+use super::data_dir::DataDir;
 use super::http::Process;
-use super::live_database::{LiveReadError, Transaction};
+use super::live_database::{LiveReadError, MemberFile};
 use super::{Client, Error, Kind};
 
 /// Without the metrics, the search runs again, so a slow response must not delay it for long.
@@ -22,13 +21,18 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) type LastSearch = Arc<Mutex<Option<(Process, Option<Origin>)>>>;
 
 impl Client {
-    /// Returns the restore that created the member's database. `deadline` applies to each chunk of the stream.
-    pub async fn origin(&self, deadline: Duration) -> Result<Option<Origin>, Error> {
-        if let Some(Hasher::File(path)) = self.hasher.as_deref() {
-            match self.origin_in_file(path, deadline).await {
+    /// Returns the restore that created the member's database. `dir` is the member's data directory, if this process can
+    /// read it. `deadline` applies to each chunk of the stream.
+    pub async fn origin(
+        &self,
+        dir: Option<&DataDir>,
+        deadline: Duration,
+    ) -> Result<Option<Origin>, Error> {
+        if let Some(dir) = dir {
+            match Box::pin(self.origin_in_file(dir, deadline)).await {
                 Ok(origin) => return Ok(origin),
                 Err(LiveReadError::Etcd(error)) => return Err(error),
-                // The file is unreadable, or so small that the stream cannot hold its transaction open.
+                // The file is unreadable, not the member's, or so small that the stream cannot hold its transaction open.
                 Err(_) => {}
             }
         }
@@ -53,13 +57,15 @@ impl Client {
 
     async fn origin_in_file(
         &self,
-        path: &Path,
+        dir: &DataDir,
         deadline: Duration,
     ) -> Result<Option<Origin>, LiveReadError> {
-        let transaction = Transaction::begin(self, deadline).await?;
-        transaction
-            .read_file(path, |database| Ok(Origin::of_database(database)?))
-            .await
+        let mut file = MemberFile::open(self, dir, deadline).await?;
+        let origin = file.read(|database| Ok(Origin::of_database(database)?));
+        let origin = origin.await?;
+
+        file.require_open_transaction().await?;
+        Ok(origin)
     }
 
     async fn origin_in_stream(&self, deadline: Duration) -> Result<Option<Origin>, Error> {

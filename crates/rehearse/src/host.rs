@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Client, observe};
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::member_template::MemberTemplate;
@@ -19,6 +20,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use super::wire::{DecisionSummary, Plan, Reply, Request, View};
 use super::worker;
 use crate::lab::cluster::{Lab, LabError};
+use crate::lab::snapshot::SnapshotSource;
 
 /// Far longer than the sum of the engine's own timeouts.
 const PASS_TIMEOUT: Duration = Duration::from_mins(20);
@@ -178,12 +180,15 @@ impl Host {
         let done = match act {
             Act::TakeSnapshot(name) => {
                 let clients = self.clients.clone();
-                // Take the snapshot from the current leader.
+                let lab = Arc::clone(&self.lab);
+                // Take the snapshot from the current leader, as its sidecar would.
                 self.lab.snapshots().take(name, async move {
-                    let leads = leader(&clients).await;
-                    leads
-                        .map(|(_, client)| client.clone())
-                        .ok_or_else(|| "the cluster has no leader".into())
+                    let (member, client) =
+                        leader(&clients).await.ok_or("the cluster has no leader")?;
+                    Ok(SnapshotSource {
+                        client: client.clone(),
+                        data_dir: Some(DataDir::new(&lab.data_dir(member))?),
+                    })
                 });
                 Ok(())
             }

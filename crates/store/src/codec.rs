@@ -5,7 +5,7 @@ mod parallel_gzip;
 mod segments;
 mod unpack;
 
-pub use pack::{Packer, Packing, max_compressed_bytes};
+pub use pack::{Packer, Packing, compression_threads, max_compressed_bytes};
 pub use unpack::{Limit, Unpack, unpack};
 
 #[cfg(test)]

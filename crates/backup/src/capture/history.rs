@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use druid_backup_core::history::{Fingerprint, LastRevision};
 use druid_backup_core::origin::Origin;
+use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Client, Error, Event, Kind};
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
@@ -19,8 +20,11 @@ const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the restore that created the member's database.
-pub(crate) async fn origin_of(client: &Client) -> Result<Option<Origin>, Error> {
-    Box::pin(client.origin(SNAPSHOT_TIMEOUT)).await
+pub(crate) async fn origin_of(
+    client: &Client,
+    dir: Option<&DataDir>,
+) -> Result<Option<Origin>, Error> {
+    Box::pin(client.origin(dir, SNAPSHOT_TIMEOUT)).await
 }
 
 /// Returns the fingerprint of a past revision, or `None` if etcd no longer has its events.

@@ -16,6 +16,7 @@ use std::time::Duration;
 use clap::{ArgAction, ValueEnum};
 use druid_backup_core::snapshotter::Denial;
 use druid_common::clock;
+use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd::etcdctl::{self, LoginArgs, SettingsError};
 use druid_etcd::{Client, Endpoint, Tls, TlsError};
 use druid_store::credentials::Env;
@@ -46,6 +47,7 @@ Exit codes: 0 everything that was captured is stored, 1 failure.
 
 Examples:
   druid snapshot --once full /backups/etcd-main --endpoints http://127.0.0.1:2379
+  druid snapshot --once full /backups/etcd-main --data-dir /var/lib/etcd
   druid snapshot --once full - --encryption-key key.txt > etcd.db.age
   druid snapshot s3://bucket/etcd-main --endpoints https://10.0.0.1:2379 \\
       --cacert ca.crt --cert client.crt --key client.key --delta-snapshot-period 1m")]
@@ -66,6 +68,10 @@ pub struct Args {
     #[arg(short, long, action = ArgAction::Set, value_delimiter = ',', value_parser = Endpoint::url_or_socket,
         value_name = "URL")]
     endpoints: Vec<Endpoint>,
+    /// Data directory of the member, if it runs on this machine. A full snapshot is then copied from its database file,
+    /// which is faster and takes less of etcd's CPU time. If the directory is not the member's, etcd sends the snapshot.
+    #[arg(long, value_name = "DIRECTORY")]
+    data_dir: Option<PathBuf>,
     /// CA certificate that verifies the member (PEM). Default: `ETCDCTL_CACERT`
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
@@ -108,6 +114,8 @@ enum Error {
     Tls(#[from] TlsError),
     #[error(transparent)]
     Etcd(#[from] druid_etcd::Error),
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
     #[error(transparent)]
     Options(#[from] SnapshotArgsError),
     #[error(transparent)]
@@ -219,8 +227,16 @@ impl Args {
         let options = self
             .snapshots
             .options(provider, prefix, temporary, clock::now())?;
+        let options = SnapshotterOptions {
+            data_dir: self.data_dir()?,
+            ..options
+        };
         self.store.warn_unused();
         Ok((location, options))
+    }
+
+    fn data_dir(&self) -> Result<Option<DataDir>, DataDirError> {
+        self.data_dir.as_deref().map(DataDir::new).transpose()
     }
 }
 

@@ -20,6 +20,7 @@ use druid_backup_core::timeline::{TimelineId, TimelineStatus};
 use druid_common::clock::now;
 use druid_common::schedule::CronSchedule;
 use druid_etcd::Client;
+use druid_etcd::data_dir::DataDir;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::metrics::Failure;
 use druid_store::StoreError;
@@ -88,6 +89,8 @@ pub(super) struct Driver {
     replaced: Option<Key>,
     /// Whether this member has stored a full snapshot since the last [`Action::CancelAll`].
     has_taken_full: bool,
+    /// The directory from which the next full snapshot is copied. After a failed copy, etcd sends one snapshot itself.
+    copy_from: Option<DataDir>,
     collector: Arc<Mutex<Collector>>,
     finished: bool,
     chance: SmallRng,
@@ -158,6 +161,7 @@ impl Driver {
         let (event_sender, capture_events) = mpsc::channel(4);
         let compares_history = options.config.delta_period.is_some();
         Self {
+            copy_from: options.data_dir.clone(),
             collector: Arc::new(Mutex::new(Collector::new(
                 options.retention,
                 options.parts,
@@ -454,6 +458,10 @@ impl Driver {
             outcome: classified,
             took,
         });
+        self.copy_from = match &outcome {
+            Err(error) if error.requires_stream() => None,
+            Ok(_) | Err(_) => self.options.data_dir.clone(),
+        };
 
         match outcome {
             Ok(Some(object)) => {
@@ -524,6 +532,7 @@ impl Driver {
     fn open(&mut self, from: Revision) {
         if self.capture.is_none() {
             let options = capture::Options {
+                data_dir: self.options.data_dir.clone(),
                 directory: self.options.temporary.clone(),
                 packing: self.options.packing,
                 origin: self.own.as_ref().and_then(|it| it.origin),
@@ -568,6 +577,7 @@ impl Driver {
         let Some(own) = self.own.clone() else { return };
         let surveyor = self.surveyor();
         let options = self.options.clone();
+        let data_dir = self.copy_from.clone();
         let missing_revision = self.revision_only_in_store();
         let held = self.capture.as_ref().map(|(_, capture)| capture.hold());
         let client = (self.etcd)();
@@ -594,6 +604,7 @@ impl Driver {
                 is_final,
                 skip_at_revision,
                 missing_revision,
+                data_dir,
                 ..request
             };
             let pass_on = async {

@@ -17,6 +17,7 @@ use druid_backup_core::writer::audit::{Audit, Verdict};
 use druid_backup_core::writer::locate::{Cluster, Evidence, Located, Probe, locate};
 use druid_backup_core::writer::spot_check::SpotCheck;
 use druid_etcd::Client;
+use druid_etcd::data_dir::DataDir;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_store::encrypted::{authenticate_records, outdated_snapshot, require_keys};
@@ -60,6 +61,7 @@ impl From<SurveyError> for FullError {
 pub(super) struct Surveyor {
     location: Location,
     client: Client,
+    data_dir: Option<DataDir>,
     temporary: PathBuf,
     writer: Option<String>,
     parts: Parts,
@@ -113,6 +115,7 @@ impl Surveyor {
         Self {
             location,
             client,
+            data_dir: options.data_dir.clone(),
             temporary: options.temporary.clone(),
             writer: options.writer.clone(),
             parts: options.parts,
@@ -139,7 +142,7 @@ impl Surveyor {
 
     /// Adds the origin, which is expensive to read.
     pub(super) async fn with_origin(&self, mut cluster: Cluster) -> Result<Cluster, SurveyError> {
-        cluster.author.origin = origin_of(&self.client).await?;
+        cluster.author.origin = origin_of(&self.client, self.data_dir.as_ref()).await?;
         Ok(cluster)
     }
 

@@ -79,6 +79,11 @@ pub fn length(head: &[u8]) -> Result<u64, BoltDamage> {
     Ok(Meta::of_head(head)?.length())
 }
 
+/// Returns the ID of the last committed transaction, from the same leading bytes as [`length`].
+pub fn last_transaction(head: &[u8]) -> Result<u64, BoltDamage> {
+    Ok(Meta::of_head(head)?.txid)
+}
+
 /// Returns the page size, from the same leading bytes as [`length`].
 pub(super) fn page_size(head: &[u8]) -> Result<usize, BoltDamage> {
     Ok(Meta::of_head(head)?.page_size)

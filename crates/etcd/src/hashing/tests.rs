@@ -5,7 +5,7 @@ use test_support::wait::until_async;
 
 use super::*;
 use crate::Keys;
-use crate::data_dir::database_of;
+use crate::data_dir::{DataDir, database_of};
 
 const D: Duration = Duration::from_secs(30);
 
@@ -135,18 +135,18 @@ async fn stream_is_searched_for_the_origin_once_per_process_and_only_without_the
     let etcd = filled(node).await;
 
     // This stream only holds the transaction open.
-    let local = etcd.clone().with_database(database_of(&node.data));
-    assert_eq!(local.origin(D).await.unwrap(), None);
+    let dir = DataDir::new(&node.data).unwrap();
+    assert_eq!(etcd.origin(Some(&dir), D).await.unwrap(), None);
     assert_eq!(snapshot_streams(node), 1);
 
     for _ in 0..2 {
-        assert_eq!(etcd.origin(D).await.unwrap(), None);
+        assert_eq!(etcd.origin(None, D).await.unwrap(), None);
         assert_eq!(snapshot_streams(node), 2);
     }
 
     cluster.restart(0, Release::V3_5_27);
     until_async("the client has reconnected", async || {
-        etcd.origin(D).await.is_ok()
+        etcd.origin(None, D).await.is_ok()
     })
     .await;
     assert_eq!(snapshot_streams(&cluster.nodes[0]), 1);

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use druid_common::files::volume::VolumeSpace;
+use druid_etcd::data_dir::database_of;
 use druid_etcd::shim::Shim;
 use druid_etcd_format::settings::{CLUSTER_TOKEN, EtcdSettings};
 use druid_upgrade::etcd::cluster::Process;
@@ -389,12 +390,16 @@ impl Lab {
     }
 
     pub(crate) fn data_dirs(&self) -> BTreeMap<MemberName, PathBuf> {
-        let of = |name: &MemberName| (name.clone(), self.dir().join(&name.0).join("data"));
+        let of = |name: &MemberName| (name.clone(), self.data_dir(name));
         self.members.keys().map(of).collect()
     }
 
     pub(crate) fn database(&self, name: &MemberName) -> PathBuf {
-        self.dir().join(&name.0).join("data/member/snap/db")
+        database_of(&self.data_dir(name))
+    }
+
+    pub(crate) fn data_dir(&self, name: &MemberName) -> PathBuf {
+        self.dir().join(&name.0).join("data")
     }
 
     /// Returns the time to add to a timeout for reading the databases. All of them count, because they share a disk.

@@ -21,6 +21,7 @@ use druid_backup_core::listing::Object;
 use druid_backup_core::names::{NameError, Prefix};
 use druid_backup_core::timeline::Timeline;
 use druid_etcd::Client;
+use druid_etcd::data_dir::DataDir;
 use druid_store::Store;
 use druid_store::codec::Packing;
 use druid_store::local::Local;
@@ -40,6 +41,12 @@ const GZIP_TRAILER_BYTES: u64 = 8;
 
 /// Why the caller has found no member to take the snapshot from.
 type NoMember = Box<dyn std::error::Error + Send + Sync>;
+
+/// The member from which a snapshot is taken.
+pub(crate) struct SnapshotSource {
+    pub(crate) client: Client,
+    pub(crate) data_dir: Option<DataDir>,
+}
 
 #[derive(Debug, Error)]
 enum TakeError {
@@ -128,7 +135,7 @@ impl Snapshots {
     pub(crate) fn take(
         &self,
         name: &str,
-        member: impl Future<Output = Result<Client, NoMember>> + Send + 'static,
+        member: impl Future<Output = Result<SnapshotSource, NoMember>> + Send + 'static,
     ) {
         if !self.advance(name, &SnapshotWork::Absent, SnapshotWork::Taking) {
             return;
@@ -175,18 +182,19 @@ impl Snapshots {
     async fn write(
         &self,
         name: &str,
-        member: impl Future<Output = Result<Client, NoMember>>,
+        member: impl Future<Output = Result<SnapshotSource, NoMember>>,
     ) -> Result<(), TakeError> {
         if self.0.fail_takes.load(Ordering::Relaxed) {
             return Err(TakeError::Injected);
         }
-        let client = member.await.map_err(TakeError::NoMember)?;
+        let SnapshotSource { client, data_dir } = member.await.map_err(TakeError::NoMember)?;
         let request = full::Request {
             missing_revision: None,
             prefix: prefix(name)?,
             timeline: Timeline::INITIAL,
             previous: None,
             has_quorum: true,
+            data_dir,
             packing: Packing::Gzip,
             // Leave the remaining CPUs to the members.
             threads: 1,

@@ -1,6 +1,7 @@
 //! Compression of snapshots.
 
 use std::io::{self, Write};
+use std::thread::available_parallelism;
 
 use druid_backup_core::codec::Codec;
 use flate2::Compression;
@@ -19,6 +20,14 @@ pub enum Packing {
 
 /// Levels 2 to 9 compress random base64 equally well, and level 1 not at all. Level 2 is the fastest that works.
 const LEVEL: Compression = Compression::new(2);
+
+/// Leaves the remaining CPUs to etcd and the upload.
+const MAX_COMPRESSION_THREADS: usize = 4;
+
+/// Returns the number of threads for a full snapshot.
+pub fn compression_threads() -> usize {
+    available_parallelism().map_or(1, |cpus| cpus.get().min(MAX_COMPRESSION_THREADS))
+}
 
 impl Packing {
     /// Returns the codec for the object's name.

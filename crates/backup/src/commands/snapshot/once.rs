@@ -15,7 +15,7 @@ use super::endpoints::{PROBE_TIMEOUT, first_with_quorum, newest_survivor};
 use super::{Args, Error, stop};
 use crate::commands::output::{self, Format};
 use crate::commands::recipients::keep_recipients;
-use crate::snapshots::{self, Leadership, Notice, SnapshotterHandle};
+use crate::snapshots::{self, Leadership, Notice, OnceError, SnapshotterHandle};
 
 /// The JSON output.
 #[derive(Serialize)]
@@ -41,7 +41,7 @@ fn report(object: Option<&Object>, quorum: bool, format: Format) {
 }
 
 pub(super) async fn full(args: &Args, mut clients: Vec<Client>) -> Result<(), Error> {
-    let (location, options) = args.open()?;
+    let (location, mut options) = args.open()?;
     let location = keep_recipients("snapshot", location).await?;
     loop {
         let (client, quorum) = match first_with_quorum(&clients).await {
@@ -57,6 +57,11 @@ pub(super) async fn full(args: &Args, mut clients: Vec<Client>) -> Result<(), Er
                 }
                 report(Some(&object), quorum, args.output);
                 return Ok(());
+            }
+            Err(OnceError::Full(error)) if error.requires_stream() => {
+                tracing::warn!("{error}; reading it from etcd instead");
+                options.data_dir = None;
+                continue;
             }
             Err(error) => error,
         };

@@ -5,9 +5,10 @@ use std::io::{self, Write};
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
-use druid_etcd::{Client, Snapshot};
-use druid_etcd_format::snapshot_file::{SnapshotDamage, Trailer};
-use druid_store::codec::{Packer, Packing};
+use druid_etcd::Client;
+use druid_etcd::full_snapshot::{FullSnapshot, FullSnapshotError};
+use druid_etcd_format::snapshot_file::SnapshotDamage;
+use druid_store::codec::{Packer, Packing, compression_threads};
 use druid_store::encryption::{Keyring, Keys, format};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
@@ -15,15 +16,15 @@ use tokio::time::timeout;
 
 use super::endpoints::{first_with_quorum, newest_survivor};
 use super::{Args, Error};
+use crate::full::activity;
 use crate::meter::{Channel, Meter};
-use crate::snapshot_args::compression_threads;
 
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PipeError {
     #[error(transparent)]
-    Etcd(#[from] druid_etcd::Error),
+    Source(#[from] FullSnapshotError),
     /// Includes a closed pipe, because the reader then has no backup.
     #[error(transparent)]
     Write(#[from] io::Error),
@@ -44,13 +45,14 @@ pub(super) async fn run(args: &Args, clients: &[Client]) -> Result<(), Error> {
         Ok(client) => client,
         Err(failures) => newest_survivor(clients, failures).await?,
     };
-    let stream = client.snapshot(CHUNK_TIMEOUT).await?;
+    let dir = args.data_dir()?;
+    let snapshot = client.full_snapshot(dir.as_ref(), CHUNK_TIMEOUT).await?;
     // `io::stdout` is line-buffered, and a write that blocks on it would also block the exit after a timeout.
     let out = io::stdout()
         .as_fd()
         .try_clone_to_owned()
         .map_err(PipeError::from)?;
-    let copying = spawn_blocking(move || copy(stream, packing, keyring.as_deref(), out.into()));
+    let copying = spawn_blocking(move || copy(snapshot, packing, keyring.as_deref(), out.into()));
     let within = args.snapshots.etcd_snapshot_timeout.0;
     match timeout(within, copying).await {
         Ok(copied) => Ok(copied??),
@@ -62,16 +64,16 @@ pub(super) async fn run(args: &Args, clients: &[Client]) -> Result<(), Error> {
 }
 
 fn copy(
-    stream: Snapshot,
+    snapshot: FullSnapshot,
     packing: Packing,
     keyring: Option<&Keyring>,
     out: File,
 ) -> Result<(), PipeError> {
     let out = match keyring {
         Some(keyring) => {
-            pack(stream, packing, format::encrypt(keyring, "-", None, out)?)?.finish()?
+            pack(snapshot, packing, format::encrypt(keyring, "-", None, out)?)?.finish()?
         }
-        None => pack(stream, packing, out)?,
+        None => pack(snapshot, packing, out)?,
     };
     if out.metadata()?.is_file() {
         out.sync_all()?;
@@ -79,21 +81,18 @@ fn copy(
     Ok(())
 }
 
-fn pack<W: Write>(mut stream: Snapshot, packing: Packing, out: W) -> Result<W, PipeError> {
+fn pack<W: Write>(mut snapshot: FullSnapshot, packing: Packing, out: W) -> Result<W, PipeError> {
     let mut packer = Packer::new(packing, compression_threads(), out)?;
-    let mut trailer = Trailer::new();
+    let mut checksum = snapshot.checksum();
     let meter = Meter::new(Channel::Stderr);
-    let mut is_first = true;
-    while let Some(chunk) = Handle::current().block_on(stream.next(CHUNK_TIMEOUT))? {
-        let bytes = chunk.len() as u64;
-        // etcd reports the size with the first chunk.
-        if std::mem::take(&mut is_first) {
-            meter.start("taking a full snapshot", Some(bytes + stream.remaining()));
-        }
-        trailer.feed(&chunk);
+    meter.start(activity(&snapshot), Some(snapshot.database_bytes()));
+
+    while let Some(chunk) = Handle::current().block_on(snapshot.next())? {
+        checksum.feed(&chunk);
         packer.write_all(&chunk)?;
-        meter.add(bytes);
+        meter.add(chunk.len() as u64);
     }
-    trailer.finish()?;
+
+    packer.write_all(&checksum.finish()?)?;
     Ok(packer.finish()?)
 }

@@ -74,7 +74,7 @@ fn origin_is_read_from_the_stream_and_from_the_file_after_a_defragmentation() {
         member.etcd.defragment(D).await.unwrap();
         let with_file = member.etcd.clone().with_database(path);
         for etcd in [&with_file, &member.etcd] {
-            assert_eq!(etcd.origin(D).await.unwrap(), Some(origin));
+            assert_eq!(etcd.origin(None, D).await.unwrap(), Some(origin));
         }
     });
 }

@@ -17,7 +17,11 @@ async fn settled(snapshots: &Snapshots, name: &str) -> SnapshotWork {
 }
 
 async fn take(snapshots: &Snapshots, name: &str, of: Result<Client, String>) -> SnapshotWork {
-    snapshots.take(name, std::future::ready(of.map_err(Into::into)));
+    let source = of.map(|client| SnapshotSource {
+        client,
+        data_dir: None,
+    });
+    snapshots.take(name, std::future::ready(source.map_err(Into::into)));
     settled(snapshots, name).await
 }
 
