@@ -11,7 +11,7 @@ use druid_etcd_format::call::Call;
 use druid_upgrade::etcd::cluster::{
     Answer, Answered, ClusterState, ForcedSnapshots, Hashes, Listed, PreflightReads, Switch,
 };
-use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member::{MemberId, MemberName};
 use druid_upgrade::etcd::version::Minor;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -69,7 +69,19 @@ pub async fn survey(members: &Members<impl Transport>, deadline: Duration) -> Su
 
     let mut etcd = unlisted(answers.collect(), "no member responds".to_owned());
     let mut listed = Vec::new();
-    for client in healthy(members, &etcd.members).into_iter().take(2) {
+
+    // The alarms go through raft, so a member without a leader would block until the timeout.
+    let mut led = etcd.members.clone();
+    led.retain(|_, answer| {
+        answer
+            .status()
+            .is_some_and(|it| it.leader != MemberId::NONE)
+    });
+    if led.is_empty() && etcd.answers().next().is_some() {
+        etcd = unlisted(etcd.members, "no member has a leader".to_owned());
+    }
+
+    for client in healthy(members, &led).into_iter().take(2) {
         match call::<Membership>(&client, Call::Membership, deadline).await {
             Ok((members, alarms)) => {
                 etcd.membership = Answered::Known(members.iter().map(line).collect());

@@ -5,12 +5,16 @@ use std::time::Duration;
 
 use druid_etcd_format::call::{Call, RAFT_ENTRIES};
 use druid_upgrade::etcd::cluster::{Alarm, Answer, Status, Switch};
+use druid_upgrade::etcd::member::MemberId;
 use druid_upgrade::etcd::version::Version;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
 
 use super::http::{active_peers_of, quota_of};
-use super::{Client, Compactions, Endpoint, Error, HashKv, Kind, Member, relayed_text};
+use super::{
+    Client, Compactions, Endpoint, Error, HashKv, Kind, Member, MemberStatus, relayed_text,
+};
 
 /// The key that probe writes go to. Kubernetes does not use it.
 pub const PROBE_KEY: &str = "druid.gardener.cloud/probe";
@@ -205,10 +209,9 @@ async fn execute(client: &Client, call: Call, deadline: Duration) -> Result<Repl
 }
 
 async fn full_status(client: &Client, deadline: Duration) -> StatusReply {
-    let (status, versions, ready, metrics) = tokio::join!(
-        client.status(deadline),
+    let ((status, ready), versions, metrics) = tokio::join!(
+        status_and_readiness(client, deadline),
         client.http().version(deadline),
-        client.http().readyz(deadline),
         client.http().metrics(deadline),
     );
     let (status, versions) = match (status, versions) {
@@ -240,10 +243,34 @@ async fn full_status(client: &Client, deadline: Duration) -> StatusReply {
         storage_version: status.storage_version,
         downgrade: status.downgrade,
         learner: status.learner,
-        ready: ready.unwrap_or_else(|error| Err(error.to_string())),
+        ready,
         errors: status.errors,
         active_peers: metrics.as_deref().map(active_peers_of),
     }))
+}
+
+/// Without a leader, `/readyz` would block until the timeout, so its response is not awaited.
+async fn status_and_readiness(
+    client: &Client,
+    deadline: Duration,
+) -> (Result<MemberStatus, Error>, Result<(), String>) {
+    let (sender, is_leaderless) = oneshot::channel();
+
+    let status = async {
+        let status = client.status(deadline).await;
+        if matches!(&status, Ok(status) if status.leader == MemberId::NONE) {
+            // Sending fails only if `/readyz` has already responded.
+            let _ = sender.send(());
+        }
+        status
+    };
+    let ready = async {
+        tokio::select! {
+            ready = client.http().readyz(deadline) => ready.unwrap_or_else(|error| Err(error.to_string())),
+            Ok(()) = is_leaderless => Err("the member has no leader".to_owned()),
+        }
+    };
+    tokio::join!(status, ready)
 }
 
 /// Returns a hint for a member that serves gRPC but not HTTP on its client URL.
