@@ -7,6 +7,7 @@ mod etcd;
 pub(crate) mod fleet;
 mod measure;
 pub(crate) mod operator;
+pub(crate) mod outage;
 mod process;
 mod simulated;
 pub(crate) mod upgrade;

@@ -6,7 +6,7 @@
 #![expect(clippy::print_stdout, reason = "output of a developer command")]
 
 mod audit;
-mod setup;
+pub(crate) mod setup;
 mod witnesses;
 mod wording;
 
@@ -194,7 +194,7 @@ fn execute(
 
     witnesses.watch(setup)?;
     let began = now();
-    setup.create_etcd(options.etcd.as_deref(), progress.started)?;
+    setup.create_etcd(options.etcd.as_deref(), None, progress.started)?;
     let create_ms = witnesses.until_ready(began, MEMBERS, CREATE_TIMEOUT)?;
     let detail = format!(
         "{MEMBERS} members ready after {}",

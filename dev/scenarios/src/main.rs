@@ -65,6 +65,11 @@ enum Bench {
     /// Also runs the workloads that etcd-backup-restore was measured with. Builds etcdctl and etcdutl with Go, and installs
     /// Debian's age. Takes one to three hours and 50 GB of disk; `--mib 1024` takes a quarter of that time. Prints tables for BENCHMARKS.md.
     Backup(bench::backup::Backup),
+    /// Measure how long a restore task and a recovery from quorum loss keep clients from writing
+    ///
+    /// Uses the local cluster (`cargo xtask cluster up`), which must have no Etcd. The peer is `etcdutl snapshot restore` and
+    /// one start of etcd. Takes about five minutes and 10 GB of disk per GiB. Prints a table for BENCHMARKS.md.
+    Outage(bench::outage::Outage),
     /// Measure the write gaps during a sidecar's snapshot, verification, hash and restore test
     ///
     /// Takes about five minutes. Prints a table for BENCHMARKS.md.
@@ -90,6 +95,9 @@ fn main() -> ExitCode {
         Task::Bench {
             what: Bench::Backup(options),
         } => bench::backup::run(&options),
+        Task::Bench {
+            what: Bench::Outage(options),
+        } => bench::outage::run(&options),
         Task::Bench {
             what: Bench::WriteGaps(options),
         } => bench::write_gaps::run(&options),

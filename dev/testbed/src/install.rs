@@ -45,6 +45,14 @@ pub struct Images {
 }
 
 impl Images {
+    /// Builds the images from this druid binary.
+    pub fn of_binary(druid: PathBuf) -> Self {
+        Self {
+            debug: false,
+            druid: Some(druid),
+        }
+    }
+
     /// Returns the image archive, and builds it if it is missing. `--druid` builds a temporary archive in `scratch`.
     fn archive(&self, scratch: &Path) -> Result<PathBuf, Box<dyn Error>> {
         if let Some(druid) = &self.druid {

@@ -11,6 +11,8 @@ use super::etcd::Etcd;
 
 /// The measured number of `druid bulk` objects in one MiB of a database.
 const OBJECTS_PER_MIB: u64 = 220;
+/// An upper bound for the average growth of the database per object.
+pub(super) const BYTES_PER_OBJECT: u64 = 6000;
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(super) enum Data {

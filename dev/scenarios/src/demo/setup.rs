@@ -19,11 +19,11 @@ use xtask::root;
 use super::MEMBERS;
 use super::audit;
 
-const NAMESPACE: &str = "druid-demo";
+pub(crate) const NAMESPACE: &str = "druid-demo";
 /// Marks the namespace as created by the demo.
 const LABEL: &str = "app.kubernetes.io/managed-by=cargo-xtask-demo";
 /// The name of the Etcd.
-pub(super) const ETCD: &str = "main";
+pub(crate) const ETCD: &str = "main";
 const LOAD: &str = "load";
 /// The load generator stops after this many seconds, even if the demo was killed.
 const LONGEST: u32 = 900;
@@ -52,7 +52,7 @@ enum SetupError {
 }
 
 /// Tracks the created resources for cleanup.
-pub(super) struct Setup {
+pub(crate) struct Setup {
     cluster: Target,
     by: Installer,
     installed: Option<Installed>,
@@ -68,7 +68,7 @@ pub(super) fn releases() -> Result<[Version; 2], Box<dyn Error>> {
 
 impl Setup {
     /// Checks that the cluster is available. Creates nothing yet.
-    pub(super) fn new(cluster: Target, by: Installer) -> Result<Self, Box<dyn Error>> {
+    pub(crate) fn new(cluster: Target, by: Installer) -> Result<Self, Box<dyn Error>> {
         cluster.kubectl()?;
         Ok(Self {
             cluster,
@@ -80,7 +80,7 @@ impl Setup {
     }
 
     /// Returns a non-interactive kubectl command for the demo's namespace.
-    pub(super) fn kubectl(&self) -> Result<Command, Box<dyn Error>> {
+    pub(crate) fn kubectl(&self) -> Result<Command, Box<dyn Error>> {
         let mut kubectl = self.cluster.kubectl()?;
         kubectl
             .args(["--namespace", NAMESPACE])
@@ -88,8 +88,20 @@ impl Setup {
         Ok(kubectl)
     }
 
+    /// Returns a non-interactive command of the kubectl plugin for the demo's namespace.
+    pub(crate) fn plugin(&self, druid: &Path) -> Result<Command, Box<dyn Error>> {
+        let kubectl = self.cluster.kubectl()?;
+        let mut plugin = Command::new(druid);
+        plugin.arg("kubectl").args(kubectl.get_args());
+        for (name, value) in kubectl.get_envs() {
+            plugin.envs(value.map(|value| (name, value)));
+        }
+        plugin.args(["--namespace", NAMESPACE]).stdin(Stdio::null());
+        Ok(plugin)
+    }
+
     /// Installs the operator with the feature gate disabled.
-    pub(super) fn install(&mut self, images: &Images) -> Result<(), Box<dyn Error>> {
+    pub(crate) fn install(&mut self, images: &Images) -> Result<(), Box<dyn Error>> {
         // Check before changing anything.
         let others = self.etcds()?;
         if !others.is_empty() {
@@ -126,7 +138,7 @@ impl Setup {
     }
 
     /// Creates the namespace, first removing one left by a killed demo.
-    pub(super) fn create_namespace(&mut self) -> Result<(), Box<dyn Error>> {
+    pub(crate) fn create_namespace(&mut self) -> Result<(), Box<dyn Error>> {
         let find = |selector: &[&str]| -> Result<bool, Box<dyn Error>> {
             let mut kubectl = self.kubectl()?;
             kubectl.args(["get", "namespaces", "--output=name", REQUEST]);
@@ -150,10 +162,12 @@ impl Setup {
         install::apply(&self.cluster, &[namespace])
     }
 
-    /// Creates the Etcd from a file, or from `deploy/example.yaml` with a unique backup directory.
-    pub(super) fn create_etcd(
+    /// Creates the Etcd from a file, or from `deploy/example.yaml` with a unique backup directory. `version` pins the
+    /// minor version of etcd.
+    pub(crate) fn create_etcd(
         &mut self,
         file: Option<&Path>,
+        version: Option<&str>,
         started: Timestamp,
     ) -> Result<(), Box<dyn Error>> {
         let path = file.map_or_else(|| root().join("deploy/example.yaml"), Path::to_owned);
@@ -172,6 +186,9 @@ impl Setup {
                 }
                 if object["spec"]["backup"]["store"].is_null() {
                     return Err(SetupError::Store(path).into());
+                }
+                if let Some(version) = version {
+                    object["spec"]["upgrade"]["version"] = version.into();
                 }
                 if file.is_none() {
                     let bucket = format!("{NAMESPACE}-{}", started.as_millisecond());
@@ -264,7 +281,7 @@ impl Setup {
     }
 
     /// Removes all created resources. Continues after failures and reports them.
-    pub(super) fn remove(&mut self) -> Result<(), Box<dyn Error>> {
+    pub(crate) fn remove(&mut self) -> Result<(), Box<dyn Error>> {
         let mut failed = Vec::new();
         let mut note = |done: Result<(), Box<dyn Error>>| {
             if let Err(error) = done {

@@ -6,8 +6,9 @@
 use std::fs;
 use std::path::Path;
 
-use super::peers::{BUMP, BYTES_PER_OBJECT};
+use super::peers::BUMP;
 use super::{Bench, Result, await_stored, count_names, mb, size, snapshots};
+use crate::bench::data::BYTES_PER_OBJECT;
 use crate::bench::etcd::{Etcd, Status};
 use crate::bench::measure::{Cost, seconds, terminate};
 

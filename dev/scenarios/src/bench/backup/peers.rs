@@ -12,15 +12,13 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::{Bench, Result, await_stored, mb, size, snapshots};
-use crate::bench::data::Data;
+use crate::bench::data::{BYTES_PER_OBJECT, Data};
 use crate::bench::etcd::{Etcd, Status, tool};
 use crate::bench::measure::{Cost, median, seconds, terminate};
 use crate::s3::{self, BUCKET};
 
 /// The share of the database that the chain with deltas has in its full snapshot, in percent.
 const BASE_PERCENT: u64 = 80;
-/// An upper bound for the average growth of the database per object.
-pub(super) const BYTES_PER_OBJECT: u64 = 6000;
 pub(super) const BUMP: u64 = 1_000_000_000;
 
 /// A backup store of druid.
@@ -94,7 +92,7 @@ pub(super) fn run(bench: &Bench, content: Data, bytes: u64) -> Result<()> {
         comparison.copy_chain(local, remote)?;
     }
     let original = etcd.status()?;
-    let (disk, saves) = comparison.save(&etcd, original, &full)?;
+    let (disk, saves) = comparison.save(&etcd, &data, original, &full)?;
     drop(etcd);
     fs::remove_dir_all(data)?;
 
@@ -187,9 +185,22 @@ impl Comparison<'_> {
     fn save(
         &self,
         etcd: &Etcd,
+        data_dir: &Path,
         original: Status,
         stores: &[Store],
     ) -> Result<(Duration, Vec<Row>)> {
+        let directory = self.bench.dir.join("from-file");
+        let from_file = Store {
+            name: "Local, from the database file",
+            args: vec![
+                directory.display().to_string(),
+                format!("--data-dir={}", data_dir.display()),
+            ],
+            directory,
+            bumps: false,
+        };
+        let stores = &[&[from_file], stores].concat();
+
         let mut rows = rows("`etcdctl snapshot save`", "Snapshot", stores);
         let mut writes = Vec::new();
         for run in 1..=self.bench.runs {
