@@ -4,7 +4,7 @@ mod sample;
 
 use druid_etcd_format::Revision;
 
-use super::listing::Object;
+use super::listing::{Listing, Object};
 pub use sample::Sample;
 
 /// Two snapshots whose events must be equal in a range of revisions.
@@ -37,4 +37,15 @@ impl Comparison {
             objects: Box::new([object.clone(), witness.clone()]),
         }
     }
+}
+
+/// Returns the first revision of a full snapshot that a restore usually compares: the first delta after the snapshot can
+/// start inside it. Only a store with a second history needs earlier revisions.
+pub fn first_compared_revision(listing: &Listing, full: &Object) -> Revision {
+    let named = full.last_revision();
+    let snapshots = listing.snapshots().iter();
+    let continuing = snapshots.filter(|snapshot| snapshot.is_delta_with(named.next()));
+    continuing
+        .map(Object::first_revision)
+        .fold(named, Revision::min)
 }

@@ -81,6 +81,16 @@ impl Meter {
         }
     }
 
+    /// Returns the activity of the current stage, and the percentage that is done if its size is known.
+    pub fn current_stage(&self) -> (&'static str, Option<u8>) {
+        let stage = self.stage();
+        let percent = stage.total.and_then(|total| {
+            let done = stage.done.min(total);
+            u8::try_from(done.saturating_mul(100).checked_div(total)?).ok()
+        });
+        (stage.activity, percent)
+    }
+
     pub(crate) fn print_warning(&self, warning: &str) {
         match self.channel {
             Channel::Stderr => {

@@ -134,6 +134,11 @@ impl<S: ReadAt> Database<S> {
         let bytes = snapshot.size().saturating_sub(DIGEST as u64);
         Self(snapshot, bytes)
     }
+
+    /// Wraps the first `bytes` of a file, which may or may not end with a digest.
+    pub fn with_size(file: S, bytes: u64) -> Self {
+        Self(file, bytes)
+    }
 }
 
 impl<S: ReadAt> ReadAt for Database<S> {
@@ -207,6 +212,17 @@ pub struct Digested {
     pub database_bytes: u64,
     /// The SHA-256 of the entire file, as `sha256sum` prints it.
     pub sha256: String,
+}
+
+impl Digested {
+    /// Describes a member's own database, which has no digest to verify. [`Self::sha256`] is empty.
+    pub fn without_digest(database_bytes: u64) -> Self {
+        Self {
+            bytes: database_bytes + DIGEST as u64,
+            database_bytes,
+            sha256: String::new(),
+        }
+    }
 }
 
 impl Trailer {

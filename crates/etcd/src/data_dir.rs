@@ -4,6 +4,7 @@
 //! ```text
 //! <parent>/<name>                                 the data directory
 //! <parent>/<name>.part-<16 digits>                being built; removed if its builder has exited
+//! <parent>/<name>.part-<16 digits>/prepared       describes a complete build that a later process may swap in
 //! <parent>/<name>.ready                           being swapped in, on a file system without an atomic exchange
 //! <parent>/<name>.before-<UTC time>-<n>           moved aside; see `druid old-data`
 //! <data directory>/member/left_in_store           the last backup revision that a restore deliberately skipped
@@ -22,7 +23,7 @@
 //! siblings are `member.part-...` and `member.before-...`. Other entries, such as `lost+found`, are left in place.
 //! [`destination`] selects this layout in further cases for `druid restore`.
 //!
-//! All operations block. Only one process may change a directory, and only while etcd is stopped.
+//! All operations block. Only one process may change a directory, and only while etcd is stopped. A build may run at any time.
 
 pub(crate) mod build;
 mod corruption_records;
@@ -32,6 +33,7 @@ pub mod inspect;
 pub(crate) mod markers;
 mod member_files;
 pub mod old_data;
+mod prepared;
 mod rebuild;
 mod records;
 mod removal_marks;
@@ -58,7 +60,7 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use thiserror::Error;
 
-pub use build::StagedDataDir;
+pub use build::{PartialDataDir, StagedDataDir};
 pub use database::StartingEtcd;
 pub use rebuild::RebuildError;
 pub use single_member::SingleMemberError;

@@ -69,8 +69,8 @@ pub(crate) use recovery::model::two_etcds::recovery_seed;
 
 use crate::arbiter::{Activity, Arbiter, Claim, Grant, Grants};
 pub use recovery::{
-    Backup, ClaimRemoval, Deletion, EtcdMembers, Joined, MemberResources, Phase, Recovery,
-    RecoveryCluster, RecoveryInputs, RecoveryStep, RemovableObject, Restore, Side,
+    Backup, ClaimRemoval, Deletion, EtcdMembers, Joined, MemberResources, Phase, QuorumProbe,
+    Recovery, RecoveryCluster, RecoveryInputs, RecoveryStep, RemovableObject, Restore, Side,
     TEST_RESTORE_TIMEOUT, WindUp, recovery_summary, wind_up,
 };
 pub use recovery_blocker::RecoveryBlocker;

@@ -400,6 +400,7 @@ fn no_api_name_is_removed() {
         ("annotation", names::PEER_TLS_ENABLED),
         ("annotation", recovery::INSTRUCTION),
         ("annotation", recovery::REPORT),
+        ("annotation", recovery::STAGE),
         ("secret", certificate::SECRET),
         ("webhook", certificate::CONFIGURATION),
     ]

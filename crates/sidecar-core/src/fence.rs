@@ -4,6 +4,8 @@
 //! majority of such members would be a second cluster. The order stays in the Lease, so the sidecar stops etcd once it reads
 //! the Lease again, and the operator deletes the pod if the sidecar does not.
 
+use std::time::Duration;
+
 use serde_json::Value;
 
 use super::recovery::{Instruction, Order, OrderProgress, OrderReport};
@@ -11,6 +13,10 @@ use super::recovery::{Instruction, Order, OrderProgress, OrderReport};
 /// The file that makes `start-etcd` stop etcd, relative to the data directory. Unlike `POST /stop`, it depends on
 /// neither DNS nor certificates.
 pub const MARKER: &str = "member/fenced";
+
+/// How long a fenced etcd may take to stop before it is killed. It commits its database every 100 ms, and its WAL has every
+/// acknowledged write. It would otherwise wait up to 7 s for its watches, and 7 s for a leadership transfer.
+pub const GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Returns the order in a member Lease unless it is reported as done. A sidecar reports that before etcd starts.
 pub fn unfollowed_order(lease: &Value) -> Option<Order> {

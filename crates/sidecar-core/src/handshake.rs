@@ -12,6 +12,11 @@ use druid_util::backoff::Backoff;
 use druid_util::lines::excerpt;
 use thiserror::Error;
 
+/// With this parameter, druid's sidecar delays the response until a running initialization ends, for up to [`MAX_WAIT`].
+/// The delay counts toward the [`pause`] between two polls.
+pub const WAIT_PARAMETER: &str = "wait";
+pub const MAX_WAIT: Duration = Duration::from_secs(1);
+
 /// The response of `/initialization/status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {

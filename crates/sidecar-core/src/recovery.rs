@@ -15,6 +15,7 @@
 pub mod final_delta;
 pub mod lineage;
 mod seed;
+mod stage;
 pub mod test_restore;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 pub use seed::{Lineage, SeedOutcome, SeedPlan};
+pub use stage::{OrderStage, STAGE};
 
 /// The Lease annotation that contains the [`Instruction`].
 pub const INSTRUCTION: &str = "druid.gardener.cloud/recovery";
@@ -231,14 +233,14 @@ impl Instruction {
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// Returns the merge patch that sets or removes the instruction of a Lease, and removes the previous report.
+    /// Returns the merge patch that sets or removes the instruction of a Lease, and removes the previous report and stage.
     ///
     /// `version` is the resource version at which the Lease was read. The API server rejects the patch if the Lease has
     /// changed since, so a concurrent instruction is not overwritten.
     pub fn patch(instruction: Option<&Self>, version: Option<&str>) -> Value {
         json!({"metadata": {
             "resourceVersion": version,
-            "annotations": { INSTRUCTION: instruction.map(Self::to_text), REPORT: null },
+            "annotations": { INSTRUCTION: instruction.map(Self::to_text), REPORT: null, STAGE: null },
         }})
     }
 
@@ -260,6 +262,11 @@ impl Instruction {
     ) -> Result<Option<Self>, InvalidInstruction> {
         let text = annotations.and_then(|it| it.get(INSTRUCTION));
         text.map(|it| Self::parse(it)).transpose()
+    }
+
+    /// Returns whether the pod is deleted together with those of all other members. A revocation restarts only the seed.
+    pub fn stops_all_members(&self) -> bool {
+        self.order == Order::Hold && self.pod.is_some() && self.revokes.is_none()
     }
 
     /// Decides how to respond to this instruction, given the record on the volume.
@@ -372,20 +379,22 @@ impl OrderReport {
             && self.revokes == instruction.revokes
     }
 
-    /// Returns the merge patch that writes this report, conditional on the resource version of `lease`.
+    /// Returns the merge patch that writes this report and ends the stage, conditional on the resource version of `lease`.
     ///
     /// Returns `None` if the Lease already has the report, or if its instruction has changed or been removed. The
     /// operator would never clean up such a late report.
     pub fn patch(&self, lease: &Value) -> Option<Value> {
         let instruction = Instruction::from_lease(lease).ok()??;
-        let is_written = Self::from_lease(lease).as_ref() == Some(self);
+        let is_written =
+            Self::from_lease(lease).as_ref() == Some(self) && annotation(lease, STAGE).is_none();
         if is_written || !self.answers(&instruction) {
             return None;
         }
 
         let text = serde_json::to_string(self).unwrap_or_default();
         let version = lease.pointer("/metadata/resourceVersion");
-        Some(json!({"metadata": {"resourceVersion": version, "annotations": {REPORT: text}}}))
+        let annotations = json!({REPORT: text, STAGE: null});
+        Some(json!({"metadata": {"resourceVersion": version, "annotations": annotations}}))
     }
 }
 

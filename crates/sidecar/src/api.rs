@@ -14,14 +14,14 @@ use druid_etcd::compare::hash_timeout;
 use druid_etcd::{hashing, observe};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::auth::service_gate;
-use druid_sidecar_core::hibernation;
 use druid_sidecar_core::initialize::ValidationMode;
 use druid_sidecar_core::member::MemberResponse;
 use druid_sidecar_core::metrics::Gauge;
 use druid_sidecar_core::recovery::test_restore::{
-    CAPACITY_ROUTE, Capacity, LATEST_ROUTE, POINT_ROUTE, RestoreTarget,
+    CAPACITY_ROUTE, Capacity, LATEST_ROUTE, POINT_ROUTE, PREPARE_ROUTE, RestoreTarget,
 };
 use druid_sidecar_core::relay::RESTORE_TEST_ROUTE;
+use druid_sidecar_core::{handshake, hibernation};
 use druid_util::routes::{Access, ERROR_CODE_HEADER, Listener};
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, Request, StatusCode};
@@ -40,6 +40,7 @@ use super::initialization::{Initialization, StartRequest};
 use super::leadership::{Leadership, Refresh, stays_unknown};
 use super::links::LinkGate;
 use super::mounted_config::{MountedError, Source};
+use super::restorer::{RestoreRequest, RestoredMember};
 use super::seed::Seed;
 use super::seed::wal_replay::IsolationError;
 use super::snapshot_error::{self, NoSnapshot};
@@ -127,9 +128,7 @@ impl Api {
                 });
                 serve::empty(StatusCode::OK)
             }
-            "/initialization/status" => {
-                serve::text(StatusCode::OK, self.initialization.status().to_string())
-            }
+            "/initialization/status" => self.initialization_status(query).await,
             service_gate::ROUTE => self.service_gates().await,
             hibernation::ROUTE => {
                 let is_requested = self.hibernation.is_requested().await;
@@ -170,6 +169,7 @@ impl Api {
                 Some(target) => self.restorable(target).await,
                 None => serve::text(StatusCode::BAD_REQUEST, INVALID_TARGET),
             },
+            PREPARE_ROUTE => self.prepare_restore(query).await,
             RESTORE_TEST_ROUTE => self.restore_test().await,
             CAPACITY_ROUTE => match self.capacity().await {
                 Ok(capacity) => json(StatusCode::OK, &json!(capacity)),
@@ -189,6 +189,13 @@ impl Api {
     async fn is_leader(&self) -> bool {
         self.refresh.now().await;
         *self.leadership.borrow() == Leadership::Leads
+    }
+
+    async fn initialization_status(&self, query: &str) -> ServerResponse {
+        if parameter(query, handshake::WAIT_PARAMETER).is_some() {
+            self.initialization.await_result(handshake::MAX_WAIT).await;
+        }
+        serve::text(StatusCode::OK, self.initialization.status().to_string())
     }
 
     /// Succeeds only on the leader. Clients use this route to find the leader's sidecar.
@@ -244,6 +251,32 @@ impl Api {
                 )
                 .await,
         )
+    }
+
+    async fn prepare_restore(&self, query: &str) -> ServerResponse {
+        let backups = &self.initialization.initializer().backups;
+        let (Some(backups), Some(verifier)) = (backups, &self.seed().store) else {
+            return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
+        };
+        let Some(request) = RestoreTarget::parse(query).and_then(RestoreRequest::point_in_time)
+        else {
+            let why = "invalid target: use timeline=ID&revision=N\n";
+            return serve::text(StatusCode::BAD_REQUEST, why);
+        };
+
+        let member = match self.source.member_config() {
+            Ok(config) => RestoredMember::from(&config),
+            Err(error) => return internal_error(error),
+        };
+        let permit = match verifier.permit() {
+            Ok(permit) => permit,
+            Err(busy) => return to_response(Err(busy)),
+        };
+
+        match backups.prepare_restore(member, request, permit).await {
+            Ok(()) => json(StatusCode::OK, &json!({})),
+            Err(error) => internal_error(error),
+        }
     }
 
     /// Runs a restore test against the voting members. Only the leader's sidecar knows what the store must contain.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_backup::collect::Collector;
+use druid_backup::meter::{Channel, Meter};
 use druid_backup::metrics;
 use druid_backup::snapshot_args::{SnapshotArgsError, parts_of};
 use druid_backup::snapshots::{SnapshotterOptions, start};
@@ -69,6 +70,7 @@ pub(super) fn restorer(
         spool: args.snapshots.restoration_temp_snapshots_dir.clone(),
         own_store: own_store.transpose()?,
         writer,
+        meter: Arc::new(Meter::new(Channel::Log)),
     })
 }
 

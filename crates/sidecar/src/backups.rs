@@ -14,6 +14,7 @@ use druid_sidecar_core::initialize::StoreState;
 use druid_store::location::Location;
 use thiserror::Error;
 use tokio::runtime::Handle;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinError;
 
 use super::blocking::blocking;
@@ -89,9 +90,7 @@ impl StoreBackups {
         member: RestoredMember,
         request: RestoreRequest,
     ) -> Result<StagedRestore, BackupsError> {
-        let wanted = request.timeline.map(TimelineSelector);
-        let writer = self.restorer.writer.as_deref();
-        let listing = list(&self.location).await?.select(wanted, writer)?;
+        let listing = self.listing_for(request).await?;
 
         let Self {
             location, restorer, ..
@@ -100,6 +99,32 @@ impl StoreBackups {
             Ok(restorer.stage(&location, &listing, &member, request, ForkLimits::default())?)
         })
         .await
+    }
+
+    /// Builds the data directory for a later [`Self::stage_restore`], while etcd may run. If the caller is canceled, the
+    /// work continues and keeps its permit.
+    pub(crate) async fn prepare_restore(
+        &self,
+        member: RestoredMember,
+        request: RestoreRequest,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<(), BackupsError> {
+        let listing = self.listing_for(request).await?;
+
+        let Self {
+            location, restorer, ..
+        } = self.clone();
+        blocking(move || {
+            let _permit = permit;
+            Ok(restorer.prepare(&location, &listing, member, request)?)
+        })
+        .await
+    }
+
+    async fn listing_for(&self, request: RestoreRequest) -> Result<Listing, BackupsError> {
+        let wanted = request.timeline.map(TimelineSelector);
+        let writer = self.restorer.writer.as_deref();
+        Ok(list(&self.location).await?.select(wanted, writer)?)
     }
 
     /// Selects the timeline that the member may restore without an order.

@@ -31,6 +31,7 @@ use druid_sidecar_core::{fence, set_back};
 use druid_upgrade::etcd::member::MemberId;
 use druid_upgrade::etcd::member_files::MemberFiles;
 use druid_upgrade::etcd::version::Minor;
+use jiff::Timestamp;
 use thiserror::Error;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinError;
@@ -349,6 +350,13 @@ impl DataVolume {
     ) -> Result<(), DataError> {
         self.run(move |dir| dir.record_unrepaired_corruption(corrupt.as_ref()))
             .await
+    }
+
+    /// Deletes a restore that was prepared before `limit`. A failure only costs space, so it is logged.
+    pub(crate) async fn discard_prepared_restore(&self, limit: Timestamp) {
+        if let Err(error) = self.run(move |dir| dir.discard_prepared(limit)).await {
+            tracing::warn!(%error, "deleting a prepared restore failed");
+        }
     }
 
     /// Makes `start-etcd` stop the etcd that runs on the data.

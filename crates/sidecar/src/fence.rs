@@ -1,4 +1,4 @@
-//! Stops an etcd whose cluster a recovery has replaced.
+//! Stops an etcd whose cluster a recovery has replaced, or is about to replace.
 //!
 //! A member with data starts even if its Lease is unreadable, so it can miss the order to join. The recovered cluster
 //! has another ID and cannot notify the member of its removal. A majority of such members would be a second cluster.
@@ -6,10 +6,12 @@
 use std::sync::Arc;
 
 use druid_sidecar_core::initialize::{LeaseInstruction, LocalData};
+use druid_sidecar_core::recovery::Instruction;
 use tokio::sync::watch;
 
-use super::data::DataError;
+use super::data::{DataError, DataVolume};
 use super::initialization::{Initialization, Initializer};
+use super::leases::Leases;
 use super::peer_urls::{stop_etcd, wrapper_port};
 
 /// Checks each instruction that the heartbeat reads. The next initialization executes the order.
@@ -27,6 +29,20 @@ pub(super) async fn run(
                 "stopping the etcd of a replaced cluster failed; delete this pod"
             );
         }
+    }
+}
+
+/// Stops etcd at once if its pod is being deleted for a hold. All members stop then, so no client has another member to move
+/// to, and a graceful shutdown would only prolong the outage. It is still correct, so a failure is only logged.
+pub(super) async fn stop_if_held(leases: &Leases, data: &DataVolume) {
+    let is_held = leases
+        .watched_instruction()
+        .borrow()
+        .as_ref()
+        .is_some_and(Instruction::stops_all_members);
+
+    if is_held && let Err(error) = data.fence().await {
+        tracing::debug!(%error, "requesting an immediate stop of etcd failed");
     }
 }
 

@@ -36,6 +36,7 @@ use druid_sidecar_core::initialize::{
 };
 use druid_upgrade::etcd::version::Minor;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::backups::StoreBackups;
 use super::bootstrap::Bootstrap;
@@ -46,6 +47,7 @@ use super::leases::{Leases, Names};
 use super::members::Members;
 use super::mounted_config::{MemberConfig, Source};
 use super::seed::Seed;
+use super::seed::held_data::HeldData;
 pub(crate) use error::{InitError, RestoreFailure};
 use store_probes::StoreCache;
 
@@ -78,6 +80,15 @@ impl Initialization {
     /// Returns the status without resetting it.
     pub(crate) fn status(&self) -> Status {
         *self.status.borrow()
+    }
+
+    /// Returns when no initialization is in progress, or after `limit`.
+    pub(crate) async fn await_result(&self, limit: Duration) {
+        let mut status = self.status.subscribe();
+        let ended = status.wait_for(|status| *status != Status::Progress);
+
+        // The caller reads the status in either case.
+        let _ = timeout(limit, ended).await;
     }
 
     pub(super) fn initializer(&self) -> &Initializer {
@@ -173,6 +184,8 @@ impl Initializer {
             last_wait: None,
         };
         let mut store_cache = StoreCache::default();
+        let mut held_data = HeldData::default();
+        let mut instruction = self.leases.watched_instruction();
         self.data.set_etcd_version(request.version);
 
         loop {
@@ -195,18 +208,21 @@ impl Initializer {
                 Decision::Obey(order, action) => {
                     self.record_decision(&inputs, action).await?;
                     return self
-                        .execute_order(&inputs.instruction, order, action, &config)
+                        .execute_order(&inputs.instruction, order, action, held_data, &config)
                         .await;
                 }
                 Decision::Refuse(refusal) => return Err(refusal.into()),
                 Decision::Wait(wait) => {
-                    if let Wait::Held { .. } = wait {
-                        self.hold(&inputs.instruction, &config).await?;
+                    if let Wait::Held { task } = &wait {
+                        self.hold(task, &inputs.instruction, &mut held_data, &config)
+                            .await?;
                     }
 
                     let pause = wait.retry_delay(started_at.elapsed());
                     self.report_wait(wait, &mut reports).await;
-                    tokio::time::sleep(pause).await;
+
+                    // A new instruction ends the pause.
+                    let _ = timeout(pause, instruction.changed()).await;
                 }
             }
         }

@@ -11,13 +11,14 @@ use druid_sidecar_core::data_loss::{DataPolicy, LossReport};
 use druid_sidecar_core::discovery::{LastRun, Responder};
 use druid_sidecar_core::initialize::LeaseInstruction;
 use druid_sidecar_core::lease::{self, LeaseState, RunHistory};
-use druid_sidecar_core::recovery::OrderReport;
+use druid_sidecar_core::recovery::{Instruction, OrderReport, OrderStage};
 use druid_sidecar_core::replaced_objects::LeaseIdentity;
 use druid_sidecar_core::shared::Sharing;
 use druid_store::timeouts::Timeouts;
 use druid_upgrade::etcd::member::MemberName;
 use http::StatusCode;
 use jiff::Timestamp;
+use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -62,6 +63,8 @@ pub(crate) struct Leases {
     api: Option<ApiServer>,
     deadline: Duration,
     report_retry: tokio::sync::Mutex<Option<JoinHandle<()>>>,
+    /// The instruction that the watch of the member Lease has seen last.
+    watched_instruction: watch::Sender<Option<Instruction>>,
 }
 
 impl Leases {
@@ -70,11 +73,27 @@ impl Leases {
             api,
             deadline: DEADLINE,
             report_retry: <_>::default(),
+            watched_instruction: <_>::default(),
         }
     }
 
     pub(super) fn api(&self) -> Option<&ApiServer> {
         self.api.as_ref()
+    }
+
+    /// Follows the instruction without a request. It can be outdated, so the start decision reads the Lease itself.
+    pub(super) fn watched_instruction(&self) -> watch::Receiver<Option<Instruction>> {
+        self.watched_instruction.subscribe()
+    }
+
+    /// Receives each version of the member Lease from its watch.
+    pub(super) fn on_watched(&self, lease: &Value) {
+        let instruction = Instruction::from_lease(lease).unwrap_or_default();
+        self.watched_instruction.send_if_modified(|known| {
+            let has_changed = *known != instruction;
+            *known = instruction;
+            has_changed
+        });
     }
 
     /// Reads a member's run history and the operator's instruction from the member Lease.
@@ -190,6 +209,22 @@ impl Leases {
         match report.patch(&lease) {
             Some(patch) => api.patch(&member.0, &patch, self.deadline).await,
             None => Ok(()),
+        }
+    }
+
+    /// Writes the stage of a recovery order. A failure is not retried, because the next stage follows soon.
+    pub(super) async fn report_stage(
+        &self,
+        member: &MemberName,
+        instruction: &Instruction,
+        stage: &OrderStage,
+    ) {
+        if let Some(api) = &self.api
+            && let Ok(current) = api.lease(&member.0, self.deadline).await
+            && let Some(patch) = stage.patch(instruction, &current)
+            && let Err(error) = api.patch(&member.0, &patch, self.deadline).await
+        {
+            tracing::debug!(%error, "writing the stage of the order to the Lease failed");
         }
     }
 

@@ -223,10 +223,12 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     tasks.spawn(follow.run(sender, stopped.clone()));
     let (instruction, instructions) = watch::channel(LeaseInstruction::Nothing);
     tasks.spawn(fence::run(Arc::clone(&initialization), instructions));
+    let data = Arc::clone(&initialization.initializer().data);
+    tasks.spawn(restorer::prepared::expire(Arc::clone(&data)));
     let reports = heartbeat::Reports {
         maintenance: Arc::clone(&shared.monitor),
         instruction,
-        data: Arc::clone(&initialization.initializer().data),
+        data: Arc::clone(&data),
         snapshots: snapshots.clone(),
         requires_authentication: args.auth.is_required(),
     };
@@ -245,6 +247,7 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     shutdown::await_signal()
         .await
         .map_err(ServerError::Signals)?;
+    fence::stop_if_held(&shared.leases, &data).await;
     shared.stop(snapshots.as_deref(), &stop, &mut tasks).await;
     if let Some(lease_updates) = lease_updates {
         shutdown::await_final_report(lease_updates).await;
@@ -298,6 +301,7 @@ impl Prepared {
             deadline: backup_services::full_deadline(args) + FORWARDING_MARGIN,
         });
         let restorer = backup_services::restorer(args, dir.clone(), environment.writer())?;
+        let meter = Arc::clone(&restorer.meter);
         let bootstrap = args.bootstrap.resolve(&args.store.flags(), &restorer);
         let services =
             backup_services::services(args, &shared, restorer, bootstrap.clone(), tasks)?;
@@ -308,7 +312,7 @@ impl Prepared {
             leases: Arc::clone(&shared.leases),
             delegate: Arc::clone(&delegate),
             metrics: shared.metrics.clone(),
-            seed: Arc::new(seed::Seed::new(dir.clone(), services.verifier)),
+            seed: Arc::new(seed::Seed::new(dir.clone(), services.verifier, meter)),
             bootstrap,
             data: Arc::new(data::DataVolume::new(dir, environment.namespace)),
             backups: services.backups,

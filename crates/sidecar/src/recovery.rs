@@ -22,6 +22,7 @@ use druid_backup_core::timeline::Reason;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::initialize::{Action, LeaseInstruction, Probe};
 use druid_sidecar_core::recovery::{Instruction, Order, OrderProgress, OrderRecord, SeedOutcome};
+use jiff::Timestamp;
 
 use super::api::Api;
 use super::data::DataError;
@@ -30,6 +31,7 @@ use super::mounted_config::MemberConfig;
 use super::peer_urls::{stop_etcd, wrapper_port};
 use super::restorer::{RestoreRequest, RestoredMember};
 use super::seed::SeedError;
+use super::seed::held_data::HeldData;
 use super::seed::journal::{Journal, JournalError};
 use super::seed::wal_replay::ReplayOn;
 
@@ -45,12 +47,14 @@ impl Initializer {
     /// pod restarts while the Lease is unreadable.
     pub(super) async fn hold(
         &self,
+        task: &str,
         lease: &LeaseInstruction,
+        held_data: &mut HeldData,
         config: &MemberConfig,
     ) -> Result<(), DataError> {
         self.data.record_hold().await?;
 
-        let data = self.data.member_data().await?;
+        let data = held_data.for_task(task, &self.data).await?;
         self.report_order(lease, OrderProgress::Holds { data }, config)
             .await;
         Ok(())
@@ -60,6 +64,7 @@ impl Initializer {
     pub(super) async fn release_hold(&self, action: Action) -> Result<(), DataError> {
         // This reads the record of the hold, so it comes first.
         self.seed.end_hold(action).await;
+        self.data.discard_prepared_restore(Timestamp::MAX).await;
         self.data.clear_hold().await
     }
 
@@ -70,6 +75,7 @@ impl Initializer {
         lease: &LeaseInstruction,
         order: Order,
         action: Action,
+        held_data: HeldData,
         config: &MemberConfig,
     ) -> Result<(), InitError> {
         let LeaseInstruction::Order(instruction) = lease else {
@@ -77,10 +83,20 @@ impl Initializer {
         };
 
         tracing::warn!(?order, "executing recovery order");
-        let result = Box::pin(self.execute_and_record(instruction, order, action, config)).await;
+        self.seed.meter.start("checking the data", None);
+        let execution = self.execute_and_record(instruction, order, action, held_data, config);
+        let result = tokio::select! {
+            result = Box::pin(execution) => result,
+            never = self.report_stages(instruction, config), if order.creates_cluster() => match never {},
+        };
+
         let progress = match &result {
             // The initialization succeeds, so that the isolated etcd starts.
-            Ok(Executed::UntilReplay) => return Ok(()),
+            Ok(Executed::UntilReplay) => {
+                self.seed.meter.start("applying the WAL", None);
+                self.report_stage(instruction, config).await;
+                return Ok(());
+            }
             Ok(Executed::Completely) => OrderProgress::Done,
             Err(error) => OrderProgress::Failed {
                 why: error.to_string(),
@@ -97,6 +113,7 @@ impl Initializer {
         instruction: &Instruction,
         order: Order,
         action: Action,
+        held_data: HeldData,
         config: &MemberConfig,
     ) -> Result<Executed, InitError> {
         // This check precedes the record, so that its failure leaves the order revocable.
@@ -117,7 +134,7 @@ impl Initializer {
         // A seed has no cluster that could list its members. The action of a join sets this again.
         self.members.expect_list(false);
         let executed = match order {
-            Order::Rewind => self.rewind(instruction, config).await?,
+            Order::Rewind => self.rewind(instruction, held_data, config).await?,
             Order::Fork => self.fork(instruction, config).await?,
             Order::Restore => self.restore_backup(instruction, config).await?,
             Order::Hold | Order::Alone | Order::Join => {

@@ -45,7 +45,7 @@ pub(super) async fn serve(leases: Arc<Leases>, api: Arc<Api>) {
         }
     };
     let (sender, annotations) = watch::channel(Annotations::new());
-    let following = follow(server, &lease, sender, api.lease_uid.clone());
+    let following = follow(server, &leases, &lease, sender, api.lease_uid.clone());
     let database = api.clients.database.clone().unwrap_or_default();
     let leaving = leave_before_removal(&database, annotations.clone());
     let worker = Worker {
@@ -56,14 +56,16 @@ pub(super) async fn serve(leases: Arc<Leases>, api: Arc<Api>) {
     tokio::join!(following, leaving, respond(worker, annotations));
 }
 
-/// Publishes the annotations and the UID of the Lease whenever they change.
+/// Publishes the annotations, the instruction and the UID of the Lease whenever they change.
 async fn follow(
     server: &ApiServer,
+    leases: &Leases,
     name: &str,
     sender: watch::Sender<Annotations>,
     uid: watch::Sender<Option<String>>,
 ) {
     let publish = |lease: &Value| {
+        leases.on_watched(lease);
         uid.send_replace(lease["metadata"]["uid"].as_str().map(str::to_owned));
         let annotations = lease["metadata"]["annotations"].clone();
         sender.send_replace(serde_json::from_value(annotations).unwrap_or_default());

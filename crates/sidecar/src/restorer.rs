@@ -4,13 +4,19 @@
 //! [`fork::stage`] builds and verifies the new directory next to the old one, and uploads it to the member's store if
 //! there is one. The initialization then swaps in the [`StagedRestore`]. A backup that cannot reach the target fails the
 //! restore: the sidecar never accepts a loss by itself.
+//!
+//! A restore task can have the directory [`prepared`] while the old cluster still serves.
+
+pub(super) mod prepared;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use druid_backup::meter::{Channel, Meter};
+use druid_backup::meter::Meter;
+use druid_backup::restore::database::Replayed;
 use druid_backup::restore::fork::{self, Fork, ForkError};
 use druid_backup::restore::progress::{Observer, Progress};
 use druid_backup::restore::source::RestoreSource;
@@ -19,13 +25,15 @@ use druid_backup_core::point;
 use druid_backup_core::restorable::{BaseChoice, Loss};
 use druid_backup_core::timeline::{Reason, TaskFingerprint, TimelineId};
 use druid_common::clock;
-use druid_etcd::data_dir::{DataDir, StagedDataDir};
+use druid_etcd::data_dir::{DataDir, DataDirError, StagedDataDir};
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::{Identity, IdentityError, InitialCluster};
 use druid_sidecar_core::backup_report::RestoreReport;
+use druid_sidecar_core::recovery::test_restore::RestoreTarget;
 use druid_store::StoreError;
 use druid_store::location::Location;
 use druid_upgrade::etcd::member::MemberName;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::runtime::Handle;
 
@@ -33,7 +41,8 @@ use super::mounted_config::MemberConfig;
 use super::private_dir::{CreateDirError, create_private_dir};
 
 /// The member for which a backup is restored.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct RestoredMember {
     pub(crate) name: MemberName,
     pub(crate) peer_urls: Vec<String>,
@@ -70,6 +79,16 @@ impl RestoreRequest {
             seen: Revision::FIRST,
         }
     }
+
+    /// Returns `None` unless the target has a timeline and a revision.
+    pub(crate) fn point_in_time(target: RestoreTarget) -> Option<Self> {
+        Some(Self {
+            timeline: Some(target.timeline?.0),
+            target: point::Target::Revision(target.revision?),
+            reason: Reason::PointInTime,
+            ..Self::latest()
+        })
+    }
 }
 
 /// A restored data directory that is not in place yet.
@@ -91,6 +110,8 @@ pub(crate) struct Restorer {
     pub(crate) own_store: Option<Location>,
     /// `<namespace>/<Etcd name>`.
     pub(crate) writer: Option<String>,
+    /// Has the stage of the running restore.
+    pub(crate) meter: Arc<Meter>,
 }
 
 #[derive(Debug, Error)]
@@ -101,6 +122,8 @@ pub(super) enum RestorerError {
     Identity(#[from] IdentityError),
     #[error(transparent)]
     Fork(#[from] ForkError),
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
 }
 
 #[derive(Debug, Error)]
@@ -123,70 +146,90 @@ impl Restorer {
     ) -> Result<StagedRestore, RestorerError> {
         create_private_dir(&self.spool)?;
 
-        let source = RestoreSource {
-            runtime: &Handle::current(),
-            location,
-            listing,
-            base_choice: BaseChoice::Newest,
-            target: request.target,
-            loss: Loss::Refused,
-            spool: &self.spool,
-        };
-        let fork = Fork {
-            destination: self.own_store.as_ref(),
-            reason: request.reason,
-            task: request.task,
-            writer: self.writer.clone(),
-            seen: request.seen,
-            limits,
-        };
-
-        let log = RestoreLog(Meter::new(Channel::Log));
-        let forked = fork::stage(
-            &source,
-            &new_cluster_identity(member)?,
-            &fork,
-            &self.dir,
-            &log,
-        )?;
-
-        let replayed = &forked.replayed;
-        let chain = &replayed.chain;
-        tracing::info!(
-            base = %chain.base.key,
-            deltas = chain.deltas.len(),
-            revision = %replayed.point.revision,
-            bytes = replayed.bytes,
-            "restored from the backup store"
-        );
-        if let Some(time_warning) = &replayed.time_warning {
-            tracing::warn!(%time_warning, "the restored revision may not match the target time");
+        let runtime = Handle::current();
+        let source = self.source(&runtime, location, listing, request);
+        let fork = self.fork(request, limits);
+        if let Some(staged) = self.resume_prepared(&source, &fork, member, request)? {
+            return Ok(staged);
         }
 
-        let last_snapshot = chain
-            .deltas
-            .last()
-            .map_or(&chain.base, |delta| &delta.object);
+        let identity = new_cluster_identity(member)?;
+        let log = RestoreLog(&self.meter);
+        let forked = fork::stage(&source, &identity, &fork, &self.dir, &log)?;
+
         let report = RestoreReport {
-            reason: request.reason,
-            point: replayed.point,
-            backed_up_at: Some(last_snapshot.key.name.created().time()),
             timeline: forked.timeline,
-            bumped_to: forked.revision,
-            at: clock::now(),
-            incomplete: replayed.missing_data(),
+            ..log_and_report(&forked.replayed, request.reason)
         };
         Ok(StagedRestore {
             dir: forked.staged,
             report,
         })
     }
+
+    fn source<'a>(
+        &'a self,
+        runtime: &'a Handle,
+        location: &'a Location,
+        listing: &'a Listing,
+        request: RestoreRequest,
+    ) -> RestoreSource<'a> {
+        RestoreSource {
+            runtime,
+            location,
+            listing,
+            base_choice: BaseChoice::Newest,
+            target: request.target,
+            loss: Loss::Refused,
+            spool: &self.spool,
+        }
+    }
+
+    fn fork(&self, request: RestoreRequest, limits: fork::ForkLimits) -> Fork<'_> {
+        Fork {
+            destination: self.own_store.as_ref(),
+            reason: request.reason,
+            task: request.task,
+            writer: self.writer.clone(),
+            seen: request.seen,
+            limits,
+        }
+    }
+}
+
+/// Logs a replay, and returns its report, which still lacks the new timeline.
+fn log_and_report(replayed: &Replayed, reason: Reason) -> RestoreReport {
+    let chain = &replayed.chain;
+    tracing::info!(
+        base = %chain.base.key,
+        deltas = chain.deltas.len(),
+        revision = %replayed.point.revision,
+        bytes = replayed.bytes,
+        "restored from the backup store"
+    );
+    if let Some(time_warning) = &replayed.time_warning {
+        tracing::warn!(%time_warning, "the restored revision may not match the target time");
+    }
+
+    let last_snapshot = chain
+        .deltas
+        .last()
+        .map_or(&chain.base, |delta| &delta.object);
+    RestoreReport {
+        reason,
+        point: replayed.point,
+        backed_up_at: Some(last_snapshot.key.name.created().time()),
+        timeline: None,
+        bumped_to: replayed.report.revision,
+        at: clock::now(),
+        incomplete: replayed.missing_data(),
+    }
 }
 
 /// Logs each snapshot of a restore, in addition to the progress.
-struct RestoreLog(Meter);
+struct RestoreLog<'a>(&'a Meter);
 
-impl Observer for RestoreLog {
+impl Observer for RestoreLog<'_> {
     fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
         match progress {
             Progress::Base(key) => tracing::info!(%key, "decompressing full snapshot"),

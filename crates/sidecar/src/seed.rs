@@ -4,10 +4,12 @@
 //! **Invariant:** a revision bump and a final backup include the writes that are only in the member's WAL. Both require
 //! an [`AppliedDatabase`], which only [`wal_replay`] creates.
 //!
-//! [`hold`] compares the data with the backup store, [`final_backup`] stores what the store lacks, [`salvage`] does so for
-//! corrupt data, and [`journal`] carries an order across restarts. Only [`space`] deletes data that was moved aside.
+//! [`held_data`] validates the data, [`hold`] compares it with the backup store, [`final_backup`] stores what the store
+//! lacks, [`salvage`] does so for corrupt data, and [`journal`] carries an order across restarts. Only [`space`] deletes
+//! data that was moved aside.
 
 pub(super) mod final_backup;
+pub(super) mod held_data;
 mod hold;
 pub(super) mod journal;
 pub(super) mod salvage;
@@ -16,7 +18,7 @@ pub(super) mod wal_replay;
 
 use std::sync::Arc;
 
-use druid_backup::meter::{Channel, Meter};
+use druid_backup::meter::Meter;
 use druid_backup::restore::fingerprint::fingerprint_at;
 use druid_backup::restore::fork::{self, Fork, ForkError};
 use druid_backup::restore::progress::Unobserved;
@@ -32,7 +34,6 @@ use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::IdentityError;
 use druid_sidecar_core::backup_report::RestoreReport;
-use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe};
 use druid_sidecar_core::recovery::{Lineage, SeedPlan, lineage};
 use druid_store::StoreError;
 use druid_store::encryption::KeyError;
@@ -96,16 +97,19 @@ pub(crate) struct Seed {
     pub(crate) dir: DataDir,
     pub(crate) store: Option<Verifier>,
     pub(crate) replay: WalReplay,
+    /// Has the stage of the running order.
+    pub(crate) meter: Arc<Meter>,
     /// The comparison with the store for the current hold.
     comparison: Mutex<Option<hold::Comparison>>,
 }
 
 impl Seed {
-    pub(crate) fn new(dir: DataDir, store: Option<Verifier>) -> Self {
+    pub(crate) fn new(dir: DataDir, store: Option<Verifier>, meter: Arc<Meter>) -> Self {
         Self {
             replay: WalReplay::new(&dir),
             dir,
             store,
+            meter,
             comparison: Mutex::default(),
         }
     }
@@ -133,19 +137,14 @@ impl Seed {
             .await
     }
 
-    /// Checks whether the store has a later state of the data. Without a store, the data is current.
-    fn compare_with_store(&self, runtime: &Handle) -> Result<Lineage, SeedError> {
+    /// Checks whether the store has a later state of the data, which may reach the revision `reached` with its WAL. Without a
+    /// store, the data is current.
+    fn compare_with_store(&self, runtime: &Handle, reached: i64) -> Result<Lineage, SeedError> {
         let Some(store) = &self.store else {
             return Ok(Lineage::Current);
         };
 
-        let LocalData::Readable {
-            log: OnDemand::Found(reached),
-            ..
-        } = self.dir.inspect(&[Probe::Log])?.data
-        else {
-            return Err(SeedError::UnreadableData);
-        };
+        let reached = Revision::new(reached).ok_or(SeedError::UnreadableData)?;
         let local = self
             .dir
             .local_history(reached)?
@@ -178,7 +177,7 @@ impl Seed {
         }
 
         // A full snapshot can have more revisions than its name shows.
-        let replayed = store.replay(runtime, &listing, Target::Latest)?;
+        let replayed = store.test_restore(runtime, &listing, Target::Latest, &*self.meter)?;
         if replayed.point.revision < tested {
             return Err(SeedError::StoreEndsEarly { tested });
         }
@@ -195,7 +194,7 @@ impl Seed {
     ) -> Result<StagedRestore, SeedError> {
         // A bump is a restore whose only snapshot is the member's own database.
         let spool = self.dir.same_volume();
-        let file = OneFile::open(&applied.database)?.or_copied(spool)?;
+        let file = OneFile::in_place(&applied.database)?;
         let location = Location::one_file(file, &applied.database);
         let source = RestoreSource {
             runtime,
@@ -216,15 +215,15 @@ impl Seed {
             limits: fork::ForkLimits::default(),
         };
         let identity = new_cluster_identity(member)?;
-        let meter = Meter::new(Channel::Log);
+        let meter = &*self.meter;
 
-        let forked = match fork::stage(&source, &identity, &fork, &self.dir, &meter) {
+        let forked = match fork::stage(&source, &identity, &fork, &self.dir, meter) {
             // An outage of the store must not keep the cluster down. The snapshotter starts the timeline once the store
             // is available.
             Err(error @ (ForkError::Store(_) | ForkError::Upload(_))) => {
                 tracing::warn!(%error, "storing the new timeline failed; bumping the revision without it");
                 fork.destination = None;
-                fork::stage(&source, &identity, &fork, &self.dir, &meter)?
+                fork::stage(&source, &identity, &fork, &self.dir, meter)?
             }
             result => result?,
         };

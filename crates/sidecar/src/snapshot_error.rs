@@ -1,8 +1,5 @@
 //! Why a request for a snapshot, a verification or a test restore failed.
 
-use std::io;
-use std::path::PathBuf;
-
 use druid_backup::restore::database::RestoreError;
 use druid_backup::restore::read::ReadError;
 use druid_backup_core::restorable::Refusal;
@@ -53,8 +50,6 @@ pub(crate) enum SnapshotFailure {
         name: String,
         source: Box<ReadError>,
     },
-    #[error("{}: {source}", path.display())]
-    Scratch { path: PathBuf, source: io::Error },
     #[error(transparent)]
     Spool(CreateDirError),
     #[error(transparent)]

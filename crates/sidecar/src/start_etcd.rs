@@ -73,9 +73,11 @@ enum StartError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StopRequest {
     Signal(Signal),
-    /// `POST /stop`, or the sidecar's fence marker. etcd stops at once, because it may belong to a cluster that a
-    /// recovery has replaced, and must then accept no further write.
+    /// `POST /stop`. etcd gets SIGTERM at once, because it may belong to a cluster that a recovery has replaced, and must
+    /// then accept no further write.
     Stop,
+    /// The sidecar's fence marker. Like [`Self::Stop`], and etcd is killed after [`fence::GRACE_PERIOD`].
+    Fence,
 }
 
 /// Normalizes a command line in the style of Go's `flag` package.
@@ -251,6 +253,14 @@ async fn supervise(
                     first_request.get_or_insert(ask);
                     etcd.stop_now();
                 }
+                (_, StopRequest::Fence) => {
+                    tracing::info!(?ask, "stopping etcd");
+                    first_request.get_or_insert(ask);
+                    match etcd.stop_or_kill().await {
+                        Some(end) => break end,
+                        None => return Ok(0),
+                    }
+                }
                 (Some(_), StopRequest::Signal(_)) => {
                     tracing::warn!("second stop request; killing etcd");
                     child.signal(Kill::SIGKILL);
@@ -273,7 +283,7 @@ fn finish(
 ) -> Result<u8, FileError> {
     let asked = first_request.map(|ask| match ask {
         StopRequest::Signal(signal) => signal,
-        StopRequest::Stop => Signal::Terminate,
+        StopRequest::Stop | StopRequest::Fence => Signal::Terminate,
     });
     let exit_record = marker::exit_record(end, asked, ready);
     if let Some(signal) = exit_record.marker {
@@ -303,7 +313,7 @@ fn watch_volume(data_dir: &Path, probe: Arc<Probe>, stop_sender: mpsc::Sender<St
             std::thread::sleep(VOLUME_POLL_INTERVAL);
         }
         // A full queue already contains a stop request.
-        let _ = stop_sender.try_send(StopRequest::Stop);
+        let _ = stop_sender.try_send(StopRequest::Fence);
     });
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use druid_backup::meter::{Channel, Meter};
 use druid_backup::restore::base::BaseDownload;
 use druid_backup::restore::database::{self, Replayed, RestoreError};
-use druid_backup::restore::progress::BesideEtcd;
+use druid_backup::restore::progress::{BesideEtcd, Observer};
 use druid_backup::restore::read::ReadError;
 use druid_backup::restore::source::RestoreSource;
 use druid_backup::restore::verification::{ComparedMember, RestoreTest};
@@ -19,7 +19,6 @@ use druid_backup_core::point::Target;
 use druid_backup_core::replay::Plan;
 use druid_backup_core::restorable::{BaseChoice, Loss};
 use druid_backup_core::verification::{ScratchBudget, Verdict};
-use druid_common::files::scratch::{Scratch, Volume};
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_sidecar_core::recovery::lineage::own_timeline;
@@ -27,7 +26,7 @@ use druid_sidecar_core::recovery::test_restore::RestoreTarget;
 use druid_store::location::Location;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::private_dir::create_private_dir;
 use super::snapshot_error::{BackupDamage, NoSnapshot, SnapshotFailure};
@@ -76,20 +75,25 @@ impl Verifier {
         .await
     }
 
+    /// Excludes the other operations that write temporary files to etcd's volume.
+    pub(crate) fn permit(&self) -> Result<OwnedSemaphorePermit, NoSnapshot> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        permit.map_err(|_| NoSnapshot::Busy)
+    }
+
     /// Runs `work` unless another operation is in progress. If the caller is canceled, the work continues and keeps its
     /// permit, because it still occupies disk space.
     async fn run_exclusively(
         &self,
         work: impl FnOnce(&Self, &Handle, &Listing) -> Result<Value, NoSnapshot> + Send + 'static,
     ) -> Result<Value, NoSnapshot> {
-        let permits = Arc::clone(&self.permits).try_acquire_owned();
-        let permits = permits.map_err(|_| NoSnapshot::Busy)?;
+        let permit = self.permit()?;
         let listing = self.location.listing().await;
         let listing = listing.map_err(SnapshotFailure::Store)?;
         let (this, runtime) = (self.clone(), Handle::current());
         let work = move || {
             let done = work(&this, &runtime, &listing);
-            drop(permits);
+            drop(permit);
             done
         };
         match tokio::task::spawn_blocking(work).await {
@@ -147,7 +151,9 @@ impl Verifier {
             };
             let timeline = timeline.map_err(BackupDamage::Timeline)?;
             let listing = listing.on(timeline);
-            let replayed = this.replay(runtime, &listing, wanted.target())?;
+            let meter = Meter::new(Channel::Log);
+            let replayed =
+                this.test_restore(runtime, &listing, wanted.target(), &BesideEtcd(&meter))?;
             let chain = &replayed.chain;
             let newest = chain.deltas.last().map_or(&chain.base, |it| &it.object);
             let tasks = listing
@@ -181,8 +187,7 @@ impl Verifier {
         database_bytes: u64,
         uploaded: Revision,
     ) -> Result<Value, NoSnapshot> {
-        let permit = Arc::clone(&self.permits).try_acquire_owned();
-        let permit = permit.map_err(|_| NoSnapshot::Busy)?;
+        let permit = self.permit()?;
         create_private_dir(&self.spool).map_err(SnapshotFailure::Spool)?;
         let listing = self.location.listing().await;
         let listing = listing.map_err(SnapshotFailure::Store)?;
@@ -208,19 +213,15 @@ impl Verifier {
         Ok(json!(result))
     }
 
-    /// Restores into an unnamed temporary file.
-    pub(super) fn replay(
+    /// Runs a [test restore](database::test), which accepts no loss.
+    pub(super) fn test_restore(
         &self,
         runtime: &Handle,
         listing: &Listing,
         target: Target,
+        progress: &dyn Observer,
     ) -> Result<Replayed, NoSnapshot> {
         create_private_dir(&self.spool).map_err(SnapshotFailure::Spool)?;
-        let into = Scratch::new(&self.spool, Volume::SharedWithEtcd);
-        let into = into.map_err(|source| SnapshotFailure::Scratch {
-            path: self.spool.clone(),
-            source,
-        })?;
         let source = RestoreSource {
             runtime,
             location: &self.location,
@@ -237,15 +238,7 @@ impl Verifier {
         };
 
         let plan = Plan::without_members().compacted(None);
-        let meter = Meter::new(Channel::Log);
-        let replayed = database::replay(
-            &source,
-            &plan,
-            into.file(),
-            &self.spool,
-            &BesideEtcd(&meter),
-        );
-        let replayed = replayed.map_err(|error| match error {
+        let replayed = database::test(&source, &plan, progress).map_err(|error| match error {
             RestoreError::Refused(refusal) => NoSnapshot::Damaged(BackupDamage::Refused(refusal)),
             RestoreError::Store(_) | RestoreError::Disk { .. } | RestoreError::Plan(_) => {
                 NoSnapshot::Failed(SnapshotFailure::Restore(error))

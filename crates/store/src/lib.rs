@@ -42,6 +42,7 @@ pub mod upload;
 pub mod watchdog;
 
 use std::fmt;
+use std::fs::File;
 use std::ops::Range;
 use std::pin::Pin;
 use std::time::Duration;
@@ -94,6 +95,11 @@ pub trait Store: fmt::Debug + Send + Sync {
 
     /// Returns the keys with which this store encrypts snapshots. See [`encryption`].
     fn keys(&self) -> Option<&Keys> {
+        None
+    }
+
+    /// Returns the file to read in place, if the store is just the database of a stopped member. See [`one_file`].
+    fn member_database(&self) -> Option<&File> {
         None
     }
 }

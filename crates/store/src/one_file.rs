@@ -34,6 +34,8 @@ pub struct OneFile {
     is_named: bool,
     /// The checksum that is appended to a copy of a member's database. Empty for a snapshot.
     digest: Bytes,
+    /// Whether a restore reads the file in place, so that it needs no checksum.
+    is_read_in_place: bool,
 }
 
 impl OneFile {
@@ -46,6 +48,14 @@ impl OneFile {
             Err(_) if path.is_symlink() => Err(NoSnapshot::BrokenLink),
             Err(_) => Err(NoSnapshot::Missing),
         }
+    }
+
+    /// Opens the database of a stopped member. The file must not change until the restore has ended.
+    pub fn in_place(database: &Path) -> Result<Self, NoSnapshot> {
+        Ok(Self {
+            is_read_in_place: true,
+            ..Self::open(database)?
+        })
     }
 
     /// Like [`Self::open`], but decrypts an encrypted file into `temporary`.
@@ -111,6 +121,7 @@ impl OneFile {
             is_named: name.is_some(),
             name: name.unwrap_or_else(|| Name::full(revision, saved, codec, false)),
             digest: Bytes::new(),
+            is_read_in_place: false,
         })
     }
 
@@ -124,7 +135,7 @@ impl OneFile {
     }
 
     /// Appends a computed checksum if the file is a copy of a member's database, compressed or not.
-    pub fn or_copied(self, temporary: &Path) -> Result<Self, NoSnapshot> {
+    pub(super) fn or_copied(self, temporary: &Path) -> Result<Self, NoSnapshot> {
         if self.is_named && self.codec != Codec::Plain {
             return Ok(self);
         }
@@ -255,5 +266,9 @@ impl Store for OneFile {
 
     fn delete<'a>(&'a self, _key: &'a str) -> StoreFuture<'a, ()> {
         self.read_only("delete")
+    }
+
+    fn member_database(&self) -> Option<&File> {
+        self.is_read_in_place.then_some(&self.file)
     }
 }

@@ -101,6 +101,7 @@ pub const ROUTES: &[Route] = {
         route(Sidecar, "/member/hash", Authenticated, "Hashes the database. Two consecutive hashes reveal a CRC-32 of the write between them"),
         route(Sidecar, "/backup/verify", Authenticated, "Runs a test restore on the volume, and compares it with the member"),
         route(Sidecar, "/backup/restorable/point", Authenticated, "Runs a test restore to a revision or time"),
+        route(Sidecar, "/member/prepare-restore", Authenticated, "Builds a restored data directory on the volume, which only a restore task can put in place"),
         route(Sidecar, "/backup/restorable", AuthenticatedOrLeaseReader, "Runs a test restore of the latest backup"),
         route(Sidecar, "/initialization/start", AuthenticatedOrPod, "Prepares the data directory of a stopped etcd"),
         route(Sidecar, "/initialization/status", AuthenticatedOrPod, "Returns the result of that preparation"),

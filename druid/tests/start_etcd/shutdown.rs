@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use druid_common::web::{HttpClient, Trust};
 use druid_etcd::{Client, Tls};
+use druid_sidecar_core::fence;
 use druid_sidecar_core::shutdown::SERVICE_REMOVAL_TIME;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -231,6 +232,20 @@ async fn a_single_member_and_a_fenced_member_stop_at_once() {
         assert_eq!(member.etcd_ended().code(), Some(0));
         assert!(!member.log("etcd").contains("leaving the client Service"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fenced_etcd_that_does_not_stop_is_killed() {
+    let mut cluster = Cluster::new(V3_5_27, 1).in_pods().start().await;
+    let member = &mut cluster.pods.members[0];
+    kill(Pid::from_raw(member.etcd_pid()), Signal::SIGSTOP).unwrap();
+
+    fs::write(member.data_dir().join(fence::MARKER), "").unwrap();
+    assert_eq!(member.etcd_ended().code(), Some(0));
+    assert_eq!(member.marked(), None, "the next start validates all data");
+
+    member.start_etcd();
+    member.await_ready();
 }
 
 #[tokio::test(flavor = "multi_thread")]

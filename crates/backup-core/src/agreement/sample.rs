@@ -30,7 +30,7 @@ impl Sample {
         }
     }
 
-    /// Samples a database without the snapshot checksum.
+    /// Samples a database without the snapshot checksum. Reads no value before the compared range.
     pub fn of_database<S: ReadAt>(
         comparison: &Comparison,
         source: S,
@@ -38,8 +38,8 @@ impl Sample {
         let mut reader = database::open(source)?;
         let mut sample = Self::new(comparison);
         (_, sample.compacted) = database::meta(&mut reader)?;
-        database::history(&mut reader, |row, kv, _| {
-            sample.push(&database::event(row, kv, None));
+        database::history_since(&mut reader, comparison.first, |row_key, row| {
+            sample.push(&database::event(row_key, &database::record(row)?, None));
             Ok(())
         })?;
         Ok(sample)

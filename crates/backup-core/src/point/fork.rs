@@ -7,7 +7,7 @@
 use druid_etcd_format::Revision;
 use thiserror::Error;
 
-use crate::listing::{Chain, Listing};
+use crate::listing::Listing;
 use crate::names::Key;
 use crate::timeline::{REVISION_BUMP, Reason, Timeline, TimelineId};
 
@@ -60,12 +60,16 @@ fn is_interrupted_clone(timeline: &Timeline, source: &Listing, writer: Option<&s
     is_own_clone && !has_later_writes && !is_in_source
 }
 
-/// Fails if the destination has come close to the bumped revision.
+/// Fails if the destination or `seen` has come close to the bumped revision.
 ///
 /// The revision is chosen before the replay, and the destination can grow during the replay. Late deltas use up little of
 /// the bump, but a concurrent restore uses all of it. Half of the bump separates the two cases.
-pub fn require_headroom(destination: &Listing, bumped: Revision) -> Result<(), ForkRefusal> {
-    let required_now = destination.timelines().bumped_revision(Revision::FIRST);
+pub fn require_headroom(
+    destination: &Listing,
+    seen: Revision,
+    bumped: Revision,
+) -> Result<(), ForkRefusal> {
+    let required_now = destination.timelines().bumped_revision(seen);
     let used_up = required_now.get() - bumped.get();
 
     if used_up < REVISION_BUMP / 2 {
@@ -102,19 +106,20 @@ pub fn needs_no_record(destination: &Listing, new: &Timeline) -> bool {
     !has_records && is_lossless && new.reason() == Some(Reason::Restore)
 }
 
-/// Returns the parent and the fork revision of the new timeline. Data from outside the destination replaces the
-/// writer's timeline, without a revision that is proven to be shared.
+/// Returns the parent and the fork revision of the new timeline. `base` is the restored full snapshot, if the destination
+/// has it. Data from elsewhere replaces the writer's timeline, without a revision that is proven to be shared.
 pub fn parent(
     reason: Reason,
     destination: &Listing,
-    restored: &Chain,
+    base: Option<&Key>,
+    restored: Revision,
     writer: Option<&str>,
 ) -> (Option<TimelineId>, Option<Revision>) {
     let timelines = destination.timelines();
     if reason == Reason::Clone || timelines.populated().next().is_none() {
         (None, None)
-    } else if destination.all_snapshots().any(|it| *it == restored.base) {
-        (Some(timelines.owner(&restored.base.key)), Some(restored.to))
+    } else if let Some(base) = base {
+        (Some(timelines.owner(base)), Some(restored))
     } else {
         (timelines.default_for(writer).ok(), None)
     }

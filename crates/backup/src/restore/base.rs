@@ -1,7 +1,11 @@
 //! Downloads a full snapshot, verifies its checksum, and [scans](druid_etcd_format::scan) its database.
 //!
-//! A restore stores the complete database. A verification stores only its [`Outline`], and runs the same checks on that.
+//! The download stores the database's [`Outline`](druid_etcd_format::bolt::Outline), and the scan reads that. Only a restore
+//! also stores the complete database.
 
+mod content;
+
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,7 +17,7 @@ use druid_backup_core::retention::Integrity;
 use druid_common::files::read_at::FileAt;
 use druid_common::files::scratch::Scratch;
 use druid_etcd_format::Revision;
-use druid_etcd_format::bolt::{Outline, OutlineWriter, ReadAt};
+use druid_etcd_format::bolt::{OutlineWriter, ReadAt as _};
 use druid_etcd_format::snapshot_file::{
     self, Database, Digested, Extent, SnapshotDamage, SnapshotSummary, hex,
 };
@@ -23,44 +27,71 @@ use druid_store::read::ObjectReader;
 use druid_util::sha256::Sha256;
 use tokio::runtime::Handle;
 
+use self::content::{CompleteFile, Content};
+pub(super) use self::content::{DatabaseView, OwnedFile};
+use super::outline::{OutlineSpool, StoredOutline};
 use super::pipeline::{self, Pipeline};
 use super::progress::{ObservedFile, Observer, Progress};
-use super::read::{self, LIMIT, PIECE, ReadError};
+use super::read::{self, LIMIT, PIECE, ReadError, next_piece};
 
-/// A full snapshot on local disk that a restore can use. Its summary has the findings that a restore tolerates.
+/// A full snapshot that a restore can use. Its summary has the findings that a restore tolerates.
 #[derive(Debug)]
-pub struct Base<F = FileAt<Scratch>> {
-    /// An unnamed file with the database and its checksum.
-    pub file: F,
+pub struct Base {
+    content: Content,
     pub summary: SnapshotSummary,
     /// The revision that the database actually contains.
     pub holds: Revision,
 }
 
-/// A full snapshot in which the values of etcd's keys read as zeros.
-pub type OutlinedBase = Base<Outline<FileAt<Scratch>>>;
+impl Base {
+    /// Returns the database for a walk that reads no value of etcd's keys.
+    pub(super) fn structure(&self) -> DatabaseView<'_> {
+        Database::with_size(self.content.structure(), self.summary.database_bytes())
+    }
 
-impl<F: ReadAt> Base<F> {
+    /// Returns the database with all values that were stored. The others read as zeros.
+    pub(super) fn database(&self) -> DatabaseView<'_> {
+        Database::with_size(self.content.with_values(), self.summary.database_bytes())
+    }
+
+    /// Like [`Self::database`], for a last walk that reads each bucket once.
+    pub(super) fn into_file(self) -> io::Result<OwnedFile> {
+        self.content.into_file()
+    }
+
+    /// Returns whether the values of all revisions from `first` on were stored.
+    pub(super) fn has_values_from(&self, first: Revision) -> bool {
+        match self.content {
+            Content::Complete { .. } => true,
+            // An outline selects the values by the revisions in their records, which corruption can have changed.
+            Content::Outline { values_from, .. } => {
+                values_from.is_some_and(|kept| kept <= first) && self.summary.findings.is_empty()
+            }
+        }
+    }
+
     /// Returns what a restore must know about this snapshot to plan its route.
     pub(super) fn facts(&self) -> BaseFacts {
         BaseFacts {
             revision: self.holds,
-            auth: AuthState::of_database(Database::of(&self.file)).ok(),
+            auth: AuthState::of_database(self.database()).ok(),
             findings: self.summary.findings.clone(),
         }
     }
 }
 
 /// A full snapshot whose checksum is valid.
-pub(super) struct Scanned<F> {
-    file: F,
+pub(super) struct Scanned {
+    content: Content,
     summary: SnapshotSummary,
 }
 
-impl<F: ReadAt> Scanned<F> {
-    /// Returns the state of the users and roles, unless corruption hides it.
-    pub(super) fn auth(&self) -> Option<AuthState> {
-        AuthState::of_database(Database::of(&self.file)).ok()
+impl Scanned {
+    /// Returns the state of the users and roles. Fails if corruption hides it.
+    pub(super) fn auth(&self) -> Result<AuthState, ReadError> {
+        let bytes = self.summary.database_bytes();
+        AuthState::of_database(Database::with_size(self.content.with_values(), bytes))
+            .map_err(|error| ReadError::Damaged(error.to_string()))
     }
 }
 
@@ -80,36 +111,62 @@ struct OpenSnapshot<R> {
 }
 
 impl BaseDownload<'_> {
-    /// Stores the complete snapshot.
-    pub fn complete(&self) -> Result<Base, ReadError> {
-        self.require_restorable(self.scan_complete()?)
+    /// Stores the complete snapshot, also if its database is corrupt.
+    pub(super) fn scan_complete(&self) -> Result<Scanned, ReadError> {
+        if let Some(database) = self.location.store.member_database() {
+            return self.scan_in_place(database).map_err(ReadError::Spool);
+        }
+
+        let volume = self.progress.volume();
+        let mut scratch = Scratch::new(self.directory, volume).map_err(ReadError::Spool)?;
+        let snapshot = self.open(self.stored())?;
+        let mut outline = OutlineSpool::if_spare(&snapshot.head, self.directory, volume)
+            .map_err(ReadError::Spool)?;
+
+        let digested = self.download(snapshot, |piece| {
+            scratch.append(piece)?;
+            outline.as_mut().map_or(Ok(()), |spool| spool.feed(piece))
+        })?;
+
+        let content = Content::Complete {
+            file: CompleteFile::Downloaded(FileAt::new(scratch).map_err(ReadError::Spool)?),
+            outline: outline
+                .map(OutlineSpool::finish)
+                .transpose()
+                .map_err(ReadError::Spool)?,
+        };
+        self.scan(content, digested).map_err(ReadError::Spool)
     }
 
-    /// Stores the complete snapshot, also if its database is corrupt.
-    pub(super) fn scan_complete(&self) -> Result<Scanned<FileAt<Scratch>>, ReadError> {
-        let mut scratch = self.scratch()?;
-        let snapshot = self.open(self.stored())?;
-        let digested = self.download(snapshot, |piece| scratch.append(piece))?;
-
-        let file = FileAt::new(scratch).map_err(ReadError::Spool)?;
-        self.scan(file, digested)
+    /// Stores the outline and the values from a revision on, also if the database is corrupt.
+    pub(super) fn scan_outline(&self, values_from: Option<Revision>) -> Result<Scanned, ReadError> {
+        self.outline_from(self.stored(), values_from)
     }
 
     /// Stores only the outline.
-    pub fn outline(&self) -> Result<OutlinedBase, ReadError> {
-        self.require_restorable(self.outline_from(self.stored())?)
+    pub fn outline(&self) -> Result<Base, ReadError> {
+        self.require_restorable(self.scan_outline(None)?)
+    }
+
+    /// Stores as little as possible for a base that [has the values](Base::has_values_from) from `first` on.
+    pub(super) fn with_values_from(&self, first: Revision) -> Result<Base, ReadError> {
+        let outlined = self.require_restorable(self.scan_outline(Some(first))?)?;
+        if outlined.has_values_from(first) {
+            return Ok(outlined);
+        }
+
+        drop(outlined);
+        self.require_restorable(self.scan_complete()?)
     }
 
     /// Returns the state of the users and roles, also if another part of the database is corrupt. Stores only the outline.
     pub(crate) fn auth_state(&self) -> Result<AuthState, ReadError> {
-        let scanned = self.outline_from(self.stored())?;
-        AuthState::of_database(Database::of(&scanned.file))
-            .map_err(|error| ReadError::Damaged(error.to_string()))
+        self.scan_outline(None)?.auth()
     }
 
     /// Returns whether the snapshot is intact, and otherwise where it was corrupted, with a description. Stores only the outline.
     pub(super) fn integrity(&self) -> Result<(Integrity, String), ReadError> {
-        let scanned = match self.outline_from(self.stored()) {
+        let scanned = match self.scan_outline(None) {
             Err(ReadError::Damaged(why)) => return Ok((Integrity::CorruptInStore, why)),
             scanned => scanned?,
         };
@@ -132,12 +189,13 @@ impl BaseDownload<'_> {
     }
 
     /// Like [`Self::outline`], and also returns the hexadecimal SHA-256 of the stored bytes.
-    pub fn outline_and_stored_digest(&self) -> Result<(OutlinedBase, String), ReadError> {
+    pub fn outline_and_stored_digest(&self) -> Result<(Base, String), ReadError> {
         let digest = Arc::default();
-        let scanned = self.outline_from(HashingReader {
+        let stored = HashingReader {
             stored: self.stored(),
             digest: Arc::clone(&digest),
-        })?;
+        };
+        let scanned = self.outline_from(stored, None)?;
 
         // Every decoder rejects trailing bytes, so it has read the whole object.
         let digest = digest
@@ -150,18 +208,50 @@ impl BaseDownload<'_> {
     fn outline_from(
         &self,
         stored: impl Read + Send + 'static,
-    ) -> Result<Scanned<Outline<FileAt<Scratch>>>, ReadError> {
-        let mut scratch = self.scratch()?;
+        values_from: Option<Revision>,
+    ) -> Result<Scanned, ReadError> {
         let snapshot = self.open(stored)?;
-        let mut writer = OutlineWriter::new(&snapshot.head).map_err(SnapshotDamage::from)?;
-        let digested = self.download(snapshot, |piece| scratch.append(&writer.feed(piece)))?;
+        let writer = OutlineWriter::new(&snapshot.head)
+            .map_err(SnapshotDamage::from)?
+            .keeping_values_from(values_from);
+        let mut spool = OutlineSpool::new(writer, self.directory, self.progress.volume())
+            .map_err(ReadError::Spool)?;
 
-        let file = FileAt::new(scratch).map_err(ReadError::Spool)?;
-        self.scan(writer.finish(file), digested)
+        let digested = self.download(snapshot, |piece| spool.feed(piece))?;
+
+        let content = Content::Outline {
+            outline: spool.finish().map_err(ReadError::Spool)?,
+            values_from,
+        };
+        self.scan(content, digested).map_err(ReadError::Spool)
     }
 
-    fn scratch(&self) -> Result<Scratch, ReadError> {
-        Scratch::new(self.directory, self.progress.volume()).map_err(ReadError::Spool)
+    /// A copy would only add a checksum that is computed from the same file.
+    fn scan_in_place(&self, database: &File) -> io::Result<Scanned> {
+        let file = FileAt::new(database.try_clone()?)?;
+        let digested = Digested::without_digest(file.size());
+
+        let content = Content::Complete {
+            outline: self.outline_of(&file)?,
+            file: CompleteFile::InPlace(file),
+        };
+        self.scan(content, digested)
+    }
+
+    /// The sequential read also loads the page cache for the walk that copies the rows.
+    fn outline_of(&self, file: &FileAt) -> io::Result<Option<StoredOutline>> {
+        let head = read::head(file)?;
+        let volume = self.progress.volume();
+        let Some(mut spool) = OutlineSpool::if_spare(&head, self.directory, volume)? else {
+            return Ok(None);
+        };
+
+        self.progress
+            .start_stage("reading the database", Some(file.size()))?;
+        read::each_piece_at(&ObservedFile(file, self.progress), |piece| {
+            spool.feed(piece)
+        })?;
+        spool.finish().map(Some)
     }
 
     fn stored(&self) -> ObjectReader {
@@ -223,24 +313,20 @@ impl BaseDownload<'_> {
         Ok(())
     }
 
-    fn scan<F: ReadAt<Error = io::Error>>(
-        &self,
-        file: F,
-        digested: Digested,
-    ) -> Result<Scanned<F>, ReadError> {
+    fn scan(&self, content: Content, digested: Digested) -> io::Result<Scanned> {
         self.progress
-            .start_stage("verifying the full snapshot", Some(digested.bytes))
-            .map_err(ReadError::Spool)?;
-        let summary = snapshot_file::summarize(ObservedFile(&file, self.progress), digested)
-            .map_err(ReadError::Spool)?;
-        Ok(Scanned { file, summary })
+            .start_stage("verifying the full snapshot", Some(digested.bytes))?;
+
+        let structure = ObservedFile(content.structure(), self.progress);
+        let summary = snapshot_file::summarize(structure, digested)?;
+        Ok(Scanned { content, summary })
     }
 
     /// Checks that a restore can copy the database, and that the database reaches the revision in the object's name.
-    pub(super) fn require_restorable<F>(
+    pub(super) fn require_restorable(
         &self,
-        Scanned { file, summary }: Scanned<F>,
-    ) -> Result<Base<F>, ReadError> {
+        Scanned { content, summary }: Scanned,
+    ) -> Result<Base, ReadError> {
         if summary.findings.preventing_restore().is_some() {
             return Err(SnapshotDamage::Database(Box::new(summary.findings)).into());
         }
@@ -253,18 +339,11 @@ impl BaseDownload<'_> {
             )));
         };
         Ok(Base {
-            file,
+            content,
             summary,
             holds,
         })
     }
-}
-
-/// Fills the buffer. The piece is empty at the end of the input.
-fn next_piece(input: &mut impl Read, mut buffer: Vec<u8>) -> Result<Vec<u8>, ReadError> {
-    let length = read::fill(input, &mut buffer).map_err(|error| read::classify(&error))?;
-    buffer.truncate(length);
-    Ok(buffer)
 }
 
 /// The digest is shared, because the decoders do not return their reader.

@@ -12,11 +12,10 @@ use druid_store::encrypted::require_keys;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
-use super::data_dir::{ReadBackError, verify_database};
 use super::database::{self, Replayed, RestoreError};
 use super::progress::Observer;
 use super::source::RestoreSource;
-use super::upload::{self, UploadError};
+use super::upload::{self, LocalDatabase, UploadError};
 
 /// Snapshots of one revision are dated a second apart. A date that is further ahead stems from a wrong clock.
 const MAX_WAIT_FOR_DATE: SignedDuration = SignedDuration::from_secs(5);
@@ -33,8 +32,6 @@ pub struct Compacted {
 pub enum CompactError {
     #[error(transparent)]
     Restore(#[from] RestoreError),
-    #[error("the compacted database failed verification: {0}")]
-    ReadBack(ReadBackError),
     #[error(
         "{0} is corrupt, and a compaction would hide that; repair the member, and take a new full snapshot"
     )]
@@ -86,7 +83,6 @@ pub fn compact(
         return Err(CompactError::IncompleteBase(Box::new(skipped)));
     }
     let (file, revision) = (FileAt::new(file).map_err(disk)?, replayed.report.revision);
-    verify_database(&file, revision, progress).map_err(CompactError::ReadBack)?;
 
     let date = compaction::date(source.listing, &replayed.chain, started);
     let is_final = replayed.chain.base.key.name.is_final();
@@ -110,6 +106,11 @@ pub fn compact(
     if let Some(object) = listing.bases().find(supersedes_result).cloned() {
         return Ok(Compacted { replayed, object });
     }
-    let object = upload::store(runtime, location, timeline, name, &file, progress)?;
+
+    let database = LocalDatabase {
+        file: &file,
+        spool: source.spool,
+    };
+    let object = upload::store(runtime, location, timeline, name, database, progress)?;
     Ok(Compacted { replayed, object })
 }

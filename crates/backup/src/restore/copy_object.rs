@@ -7,7 +7,6 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::{Key, Kind};
-use druid_etcd_format::snapshot_file::Trailer;
 use druid_store::StoreError;
 use druid_store::codec::unpack;
 use druid_store::encryption::{Keys, format};
@@ -18,6 +17,7 @@ use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, spawn_blocking};
 
+use super::pipeline::{self, Pipeline};
 use super::progress::{Observer, Unobserved};
 use super::read::{self, LIMIT, PIECE, ReadError};
 use crate::meter::Meter;
@@ -147,17 +147,29 @@ fn check(
 ) -> Result<(), ReadError> {
     match object.key.name.kind() {
         Kind::Full => {
-            let mut trailer = Trailer::new();
-            read::each_piece(&mut unpacked, |piece| {
-                trailer.feed(piece);
-                progress
-                    .advance(piece.len() as u64)
-                    .map_err(ReadError::Spool)
-            })?;
-            trailer.finish()?;
+            let decompress = |pipeline| feed_all(&mut unpacked, &pipeline, progress);
+            pipeline::run(decompress, |_| Ok(()))?.finish()?;
             Ok(())
         }
         Kind::Delta { .. } => read::drain(&mut unpacked, object).map(drop),
+    }
+}
+
+fn feed_all(
+    unpacked: &mut impl Read,
+    pipeline: &Pipeline,
+    progress: &dyn Observer,
+) -> Result<(), ReadError> {
+    loop {
+        let piece = read::next_piece(unpacked, pipeline.buffer())?;
+        if piece.is_empty() {
+            return Ok(());
+        }
+
+        progress
+            .advance(piece.len() as u64)
+            .map_err(ReadError::Spool)?;
+        pipeline.feed(piece)?;
     }
 }
 

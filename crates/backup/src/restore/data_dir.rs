@@ -1,9 +1,8 @@
 //! Restores a snapshot chain into a data directory, which is verified before it replaces the existing directory.
 
 use std::fs::File;
-use std::io;
 use std::num::{NonZeroU32, NonZeroU64};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use druid_backup_core::listing::Listing;
 use druid_backup_core::replay::{Bump, Plan};
@@ -11,17 +10,16 @@ use druid_backup_core::restorable::coverage_by_name;
 use druid_backup_core::timeline::TimelineId;
 use druid_common::files::read_at::FileAt;
 use druid_common::files::writeback;
-use druid_etcd::data_dir::{DataDir, DataDirError};
+use druid_etcd::data_dir::{DataDir, DataDirError, PartialDataDir};
 use druid_etcd_format::Revision;
-use druid_etcd_format::bolt::ReadAt as _;
 use druid_etcd_format::data_dir::Identity;
 use druid_etcd_format::data_dir::members;
-use druid_etcd_format::scan::{Finding, scan};
 use jiff::Timestamp;
 use thiserror::Error;
 
 use super::database::{self, Replayed, RestoreError};
-use super::progress::{ObservedFile, Observer};
+use super::progress::Observer;
+use super::read_back::{ReadBackError, verify_database};
 use super::replaced;
 use super::source::RestoreSource;
 
@@ -69,22 +67,6 @@ pub enum RestoreDirError {
     ReadBack(ReadBackError),
 }
 
-/// Why a database failed [`verify_database`].
-#[derive(Debug, Error)]
-pub enum ReadBackError {
-    #[error(transparent)]
-    Open(io::Error),
-    /// The progress observer has stopped the verification before the first read.
-    #[error(transparent)]
-    Aborted(io::Error),
-    #[error(transparent)]
-    Read(io::Error),
-    #[error(transparent)]
-    Corrupt(Finding),
-    #[error("found revision {found}, expected {expected}")]
-    WrongRevision { found: Revision, expected: Revision },
-}
-
 /// Restores into a data directory. `now` is used to name the directory that is moved aside.
 pub fn restore(
     source: &RestoreSource<'_>,
@@ -108,13 +90,12 @@ pub fn restore(
     if let Some(amount) = options.bump {
         plan = plan.compacted(Some(Bump::By(amount)));
     }
-    let replayed = replay_verified(
-        source,
-        &plan,
-        building.database(),
-        into.same_volume(),
-        progress,
-    )?;
+    let replayed = while_flushing(&building, into, |file| {
+        let replayed = database::replay(source, &plan, file, into.same_volume(), progress)?;
+        verify_database(&reader(file)?, replayed.report.revision, progress)
+            .map_err(RestoreDirError::ReadBack)?;
+        Ok(replayed)
+    })?;
 
     // Record the revisions that were deliberately omitted, or the sidecar would restore them at startup.
     if let Some(newest) = newest_stored_revision(source.listing, replayed.point.timeline)
@@ -155,51 +136,22 @@ pub(super) fn plan(identity: &Identity) -> Plan {
     }
 }
 
-pub(super) fn replay_verified(
-    source: &RestoreSource<'_>,
-    plan: &Plan,
-    into: &File,
-    directory: &Path,
-    progress: &dyn Observer,
-) -> Result<Replayed, RestoreDirError> {
-    let replay_and_verify = || {
-        let replayed = database::replay(source, plan, into, directory, progress)?;
-        verify_database(&reader(into)?, replayed.report.revision, progress)
-            .map_err(RestoreDirError::ReadBack)?;
-        Ok(replayed)
-    };
-    let sync_error = RestoreError::in_directory(directory);
-    writeback::during(into, replay_and_verify, |error| sync_error(error).into())
+/// Runs `work` while the new database is flushed in the background.
+pub(super) fn while_flushing<T>(
+    building: &PartialDataDir,
+    into: &DataDir,
+    work: impl FnOnce(&File) -> Result<T, RestoreDirError>,
+) -> Result<T, RestoreDirError> {
+    let database = building.database();
+    let sync_error = RestoreError::in_directory(into.same_volume());
+    writeback::during(
+        database,
+        || work(database),
+        |error| sync_error(error).into(),
+    )
 }
 
-pub(super) fn reader(database: &File) -> Result<FileAt, RestoreDirError> {
+fn reader(database: &File) -> Result<FileAt, RestoreDirError> {
     let file = database.try_clone().and_then(FileAt::new);
     file.map_err(|error| RestoreDirError::ReadBack(ReadBackError::Open(error)))
-}
-
-/// Verifies that a database has the expected revision, that a restore can use it, and that etcd starts on it. A restore has
-/// already reported any other findings for its full snapshot.
-pub fn verify_database(
-    file: &FileAt,
-    expected: Revision,
-    progress: &dyn Observer,
-) -> Result<(), ReadBackError> {
-    progress
-        .start_stage("verifying the database", Some(file.size()))
-        .map_err(ReadBackError::Aborted)?;
-
-    let scanned = scan(ObservedFile(file, progress)).map_err(ReadBackError::Read)?;
-    let findings = &scanned.findings;
-    if let Some(finding) = findings
-        .preventing_restore()
-        .or(findings.preventing_start(None))
-    {
-        return Err(ReadBackError::Corrupt(finding.clone()));
-    }
-
-    let found = scanned.database.revision;
-    if found != expected {
-        return Err(ReadBackError::WrongRevision { found, expected });
-    }
-    Ok(())
 }

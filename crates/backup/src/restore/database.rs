@@ -21,14 +21,14 @@ use druid_backup_core::restorable::{
     skipped_change_of_users,
 };
 use druid_common::clock;
-use druid_etcd_format::bolt::{DrainError, Sink};
-use druid_etcd_format::snapshot_file::{Database, SnapshotSummary};
+use druid_etcd_format::bolt::{DrainError, PageSize, Sink, StreamingWriter};
+use druid_etcd_format::snapshot_file::SnapshotSummary;
 use druid_store::{ErrorKind, StoreError};
 use thiserror::Error;
 
 use super::base::Base;
 use super::evidence::Evidence;
-use super::output::{close, into_file};
+use super::output::FileSink;
 use super::progress::{Observer, Progress};
 use super::read::ReadError;
 pub use super::replay::PlanError;
@@ -123,25 +123,56 @@ pub fn replay(
     directory: &Path,
     progress: &dyn Observer,
 ) -> Result<Replayed, RestoreError> {
-    let open = || into.set_len(0).map(|()| into_file(into, progress.volume()));
-    let finish = |sink| Ok((close(sink, into)?, ()));
-    let (replayed, ()) = replay_into(
-        source,
-        plan,
-        &Output {
-            directory,
-            open: &open,
-            finish: &finish,
-        },
-        progress,
-    )?;
+    let open = || {
+        into.set_len(0)?;
+        FileSink::new(into, progress.volume())
+    };
+    let output = Output {
+        directory,
+        values: Values::Required,
+        open: &open,
+        finish: &|sink| Ok((sink.close()?, ())),
+    };
+
+    let (replayed, ()) = replay_into(source, plan, &output, progress)?;
     Ok(replayed)
+}
+
+/// Runs a test restore: a [`replay`] with the same checks and the same result, which stores no values and writes no
+/// database.
+pub fn test(
+    source: &RestoreSource<'_>,
+    plan: &Plan,
+    progress: &dyn Observer,
+) -> Result<Replayed, RestoreError> {
+    let discard = |pages: &mut Vec<u8>| {
+        pages.clear();
+        io::Result::Ok(())
+    };
+    let output = Output {
+        directory: source.spool,
+        values: Values::Ignored,
+        open: &|| Ok(StreamingWriter::new(PageSize::DEFAULT, discard)),
+        finish: &|sink| Ok((sink.finish()?.bytes, ())),
+    };
+
+    let (replayed, ()) = replay_into(source, plan, &output, progress)?;
+    Ok(replayed)
+}
+
+/// Whether a sink needs the values of etcd's keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Values {
+    Required,
+    /// The sink depends only on the length of each row.
+    Ignored,
 }
 
 /// The destination of a replay.
 pub(crate) struct Output<'a, K, T> {
     /// The directory in which the sink writes.
     pub(crate) directory: &'a Path,
+    pub(crate) values: Values,
     /// Returns an empty sink for each attempt.
     pub(crate) open: &'a dyn Fn() -> io::Result<K>,
     /// Completes the sink after its last row. Returns the number of bytes written, and the result.
@@ -200,6 +231,10 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
     let output_error = RestoreError::in_directory(output.directory);
     let mut known = ReadSoFar::default();
     let mut evidence = Evidence::new(source.runtime, source.location, source.spool, &mut known);
+    if output.values == Values::Ignored {
+        evidence = evidence.without_values(source.listing);
+    }
+
     loop {
         // The volume may not have room for an abandoned attempt beside the next download.
         let sink = (output.open)().map_err(output_error)?;
@@ -252,7 +287,7 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
     progress: &dyn Observer,
 ) -> Result<(Replayed, T), ReplayFailure> {
     let verified_base = evidence.base(&chain.base, progress)?;
-    let base_database = Database::of(&verified_base.file);
+    let base_database = verified_base.database();
     let auth = AuthState::of_database(base_database).ok();
     let users = StoredUsers::of_database(base_database)
         .ok()
@@ -270,12 +305,13 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
         source,
         chain: &chain,
         plan,
+        values: output.values,
         progress,
     };
-    let selection = replay.select_rows(evidence.base(&chain.base, progress)?)?;
+    let selected = replay.select_rows(evidence.base(&chain.base, progress)?)?;
     let downloaded = evidence.take_base(&chain.base, progress)?;
     let base = downloaded.summary.clone();
-    let written = replay.write(downloaded, selection, &mut sink)?;
+    let written = replay.write(downloaded, selected, &mut sink)?;
     let (bytes, finished) = (output.finish)(sink).map_err(ReplayFailure::Output)?;
 
     let times = written.boundary_times;
@@ -341,7 +377,7 @@ fn start_index(plan: &Plan, listing: &Listing, base: &Base) -> u64 {
         return plan.consistent_index;
     };
 
-    let base_origin = Origin::of_database(Database::of(&base.file)).unwrap_or_default();
+    let base_origin = Origin::of_database(base.database()).unwrap_or_default();
     let in_store = recorded_start(base_origin).max(highest_start(listing));
     let inputs = StartInputs {
         members: plan.members.len() as u64,

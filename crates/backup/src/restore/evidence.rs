@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 
-use druid_backup_core::agreement::{Comparison, Sample};
+use druid_backup_core::agreement::{Comparison, Sample, first_compared_revision};
 use druid_backup_core::database::{CopyError, compaction_revision};
 use druid_backup_core::delta::Event;
 use druid_backup_core::listing::{Listing, Object};
@@ -12,12 +12,11 @@ use druid_backup_core::names::{Key, Kind};
 use druid_backup_core::point::Cut;
 use druid_backup_core::restorable::{Read, ReadSoFar};
 use druid_etcd_format::Revision;
-use druid_etcd_format::snapshot_file::Database;
 use druid_store::location::Location;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 
-use super::base::{Base, BaseDownload};
+use super::base::{Base, BaseDownload, Scanned};
 use super::progress::Observer;
 use super::read::{self, ReadError};
 
@@ -31,6 +30,8 @@ pub(super) struct Evidence<'a> {
     pub(super) known: &'a mut ReadSoFar,
     /// The full snapshot that was read last. The spool has space for only one.
     spooled: Option<(Key, Base)>,
+    /// Set if only the outlines of this listing's full snapshots are stored.
+    outlined: Option<&'a Listing>,
 }
 
 impl<'a> Evidence<'a> {
@@ -46,6 +47,15 @@ impl<'a> Evidence<'a> {
             spool,
             known,
             spooled: None,
+            outlined: None,
+        }
+    }
+
+    /// Stores no values of the full snapshots, except those that a comparison needs.
+    pub(super) fn without_values(self, listing: &'a Listing) -> Self {
+        Self {
+            outlined: Some(listing),
+            ..self
         }
     }
 
@@ -90,27 +100,59 @@ impl<'a> Evidence<'a> {
             return Ok(base);
         }
 
-        let download = BaseDownload {
+        let download = self.download(object, progress);
+        let unreadable = |error| (object.key.clone(), error);
+        let scanned = self.scan(&download).map_err(unreadable)?;
+
+        // The users of a snapshot that the restore skips show what the older chain lacks.
+        if let Ok(auth) = scanned.auth() {
+            self.known.auth.insert(object.key.clone(), auth);
+        }
+
+        let base = download.require_restorable(scanned).map_err(unreadable)?;
+        let compacted = compaction_revision(base.database())
+            .map_err(|error| unreadable_database(object, error))?;
+        self.known.record_base(&object.key, base.facts());
+        self.known.compacted.insert(object.key.clone(), compacted);
+        Ok(base)
+    }
+
+    fn download<'b>(&self, object: &'b Object, progress: &'b dyn Observer) -> BaseDownload<'b>
+    where
+        'a: 'b,
+    {
+        BaseDownload {
             runtime: self.runtime,
             location: self.location,
             object,
             directory: self.spool,
             progress,
-        };
-        let unreadable = |error| (object.key.clone(), error);
-        let scanned = download.scan_complete().map_err(unreadable)?;
-
-        // The users of a snapshot that the restore skips show what the older chain lacks.
-        if let Some(auth) = scanned.auth() {
-            self.known.auth.insert(object.key.clone(), auth);
         }
+    }
 
-        let base = download.require_restorable(scanned).map_err(unreadable)?;
-        let compacted = compaction_revision(Database::of(&base.file))
-            .map_err(|error| unreadable_database(object, error))?;
-        self.known.record_base(&object.key, base.facts());
-        self.known.compacted.insert(object.key.clone(), compacted);
-        Ok(base)
+    fn scan(&self, download: &BaseDownload<'_>) -> Result<Scanned, ReadError> {
+        match self.outlined {
+            Some(listing) => {
+                download.scan_outline(Some(first_compared_revision(listing, download.object)))
+            }
+            None => download.scan_complete(),
+        }
+    }
+
+    /// Like [`Self::base`], and downloads the snapshot again if its outline lacks the values from `first` on.
+    fn base_with_values(
+        &mut self,
+        object: &Object,
+        first: Revision,
+        progress: &dyn Observer,
+    ) -> Result<&Base, Unreadable> {
+        let mut base = self.take_base(object, progress)?;
+        if !base.has_values_from(first) {
+            drop(base);
+            let download = self.download(object, progress).with_values_from(first);
+            base = download.map_err(|error| (object.key.clone(), error))?;
+        }
+        Ok(&self.spooled.insert((object.key.clone(), base)).1)
     }
 
     /// Returns the timestamp of a revision. It is only reported, so an unreadable delta does not fail the restore.
@@ -140,8 +182,8 @@ impl<'a> Evidence<'a> {
         progress: &dyn Observer,
     ) -> Result<Sample, Unreadable> {
         if object.key.name.kind() == Kind::Full {
-            let database = Database::of(&self.base(object, progress)?.file);
-            return Ok(Sample::of_database(comparison, database)
+            let base = self.base_with_values(object, comparison.first, progress)?;
+            return Ok(Sample::of_database(comparison, base.database())
                 .map_err(|error| unreadable_database(object, error))?);
         }
         let mut sample = Sample::new(comparison);

@@ -6,7 +6,6 @@ use druid_backup_core::history::{self, Fingerprint, LastRevision};
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::Kind;
 use druid_etcd_format::Revision;
-use druid_etcd_format::snapshot_file::Database;
 use druid_store::location::Location;
 use tokio::runtime::Handle;
 
@@ -32,8 +31,8 @@ pub fn fingerprint_at(
             directory,
             progress,
         };
-        let base = download.complete()?;
-        return history::of_database(Database::of(&base.file), at.unwrap_or(base.holds))
+        let base = download.with_values_from(at.unwrap_or(object.key.name.last()))?;
+        return history::of_database(base.database(), at.unwrap_or(base.holds))
             .map_err(|error| ReadError::Damaged(error.to_string()));
     }
 

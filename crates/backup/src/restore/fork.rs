@@ -3,9 +3,10 @@
 //! No client can see a restored state that the store lacks, and a failure leaves the existing data directory unchanged.
 //! Both follow from the order of the steps:
 //!
-//! 1. Build and check the new data directory, beside the existing one.
+//! 1. [`build`] the new data directory, beside the existing one. This writes nothing to the store, so the old cluster may
+//!    still serve.
 //! 2. Store the record of the new timeline.
-//! 3. Upload the restored database as the timeline's first full snapshot.
+//! 3. Verify the restored database, and upload it as the timeline's first full snapshot.
 //! 4. The caller swaps in the new data directory, which moves the existing one aside.
 //!
 //! No step deletes an earlier snapshot. Step 3 deletes only its own upload, if that fails verification or another timeline
@@ -18,6 +19,7 @@
 use druid_backup_core::codec::Codec;
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::names::{Key, Name, UnixSeconds};
+use druid_backup_core::origin::Origin;
 use druid_backup_core::point::fork::{self, ForkRefusal};
 use druid_backup_core::raft_index::highest_start;
 use druid_backup_core::replay::{Bump, Plan};
@@ -27,20 +29,22 @@ use druid_backup_core::timeline::{
 use druid_common::files::read_at::FileAt;
 use druid_etcd::data_dir::{DataDir, StagedDataDir};
 use druid_etcd_format::Revision;
-use druid_etcd_format::data_dir::Identity;
+use druid_etcd_format::data_dir::{ClusterId, Identity};
 use druid_store::encrypted::require_keys;
 use druid_store::location::Location;
 use druid_store::{ErrorKind, StoreError};
 use druid_upgrade::etcd::version::Minor;
 use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::data_dir::{self, RestoreDirError};
-use super::database::Replayed;
+use super::database::{self, Replayed};
 use super::progress::Observer;
+use super::read_back::{ReadBackError, verify_database};
 use super::replaced;
 use super::source::RestoreSource;
-use super::upload::{self, UploadError};
+use super::upload::{self, LocalDatabase, UploadError};
 use crate::timelines::{author, write_record};
 
 #[derive(Clone, Debug)]
@@ -115,6 +119,45 @@ pub enum ForkError {
     Unnameable(Timestamp),
 }
 
+/// The result of step 1. Its database is not verified yet.
+#[derive(Debug)]
+pub struct Built {
+    pub staged: StagedDataDir,
+    pub replayed: Replayed,
+    pub data: BuiltData,
+    /// The destination before the replay.
+    destination: Listing,
+}
+
+/// What the steps 2 and 3 must know about the new database. Another process may run them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BuiltData {
+    /// The key and the size of the restored full snapshot.
+    base: (String, Option<u64>),
+    /// The revision before the bump.
+    restored: Revision,
+    pub bumped_to: Revision,
+    cluster: u64,
+    origin: Option<Origin>,
+}
+
+impl BuiltData {
+    /// Returns whether the steps 2 and 3 can follow an earlier [`build`]: the store still has the restored snapshot, and
+    /// neither the store nor a client has come close to the bumped revision.
+    pub fn is_current(&self, destination: &Listing, seen: Revision) -> bool {
+        self.base_in(destination).is_some()
+            && fork::require_headroom(destination, seen, self.bumped_to).is_ok()
+    }
+
+    fn base_in<'a>(&self, listing: &'a Listing) -> Option<&'a Key> {
+        let (key, bytes) = &self.base;
+        let mut snapshots = listing.all_snapshots();
+        let base = snapshots.find(|it| it.bytes == *bytes && it.key.to_string() == *key)?;
+        Some(&base.key)
+    }
+}
+
 /// Runs the steps 1 to 3.
 pub fn stage(
     source: &RestoreSource<'_>,
@@ -123,53 +166,88 @@ pub fn stage(
     into: &DataDir,
     progress: &dyn Observer,
 ) -> Result<Forked, ForkError> {
-    let destination = match fork.destination {
-        Some(location) => list_destination(source, fork, location)?,
-        None => Listing::default(),
-    };
-    let revision = fork::bumped_revision(source.listing, &destination, fork.seen);
-    let plan = Plan {
-        raise_index_above: Some(highest_start(&destination)),
-        ..data_dir::plan(identity).compacted(Some(Bump::To(revision)))
-    };
-
-    let building = into.begin().map_err(RestoreDirError::from)?;
-    let replayed = data_dir::replay_verified(
-        source,
-        &plan,
-        building.database(),
-        into.same_volume(),
-        progress,
-    )?;
-    fork.limits.require_runnable(&replayed)?;
-
-    // A volume that is too small must fail the restore before the store changes.
-    let database = data_dir::reader(building.database())?;
-    let identity = &identity.starting_at(replayed.raft_index);
-    let staged = building.finish(identity).map_err(RestoreDirError::from)?;
+    let built = build(source, identity, fork, into, progress)?;
 
     let first_backup = FirstBackup {
         source,
         fork,
-        identity,
-        destination_before_replay: &destination,
-        replayed: &replayed,
-        database: &database,
-        revision,
+        earlier_destination: &built.destination,
+        data: &built.data,
         progress,
     };
-    let timeline = match fork.destination {
-        Some(location) => Some(first_backup.store(location)?),
-        None => None,
+    let timeline = first_backup.store(&built.staged)?;
+
+    Ok(Forked {
+        staged: built.staged,
+        replayed: built.replayed,
+        timeline,
+        revision: built.data.bumped_to,
+    })
+}
+
+/// Runs step 1.
+pub fn build(
+    source: &RestoreSource<'_>,
+    identity: &Identity,
+    fork: &Fork<'_>,
+    into: &DataDir,
+    progress: &dyn Observer,
+) -> Result<Built, ForkError> {
+    let destination = match fork.destination {
+        Some(location) => list_destination(source, fork, location)?,
+        None => Listing::default(),
+    };
+    let bumped_to = fork::bumped_revision(source.listing, &destination, fork.seen);
+    let plan = Plan {
+        raise_index_above: Some(highest_start(&destination)),
+        ..data_dir::plan(identity).compacted(Some(Bump::To(bumped_to)))
     };
 
+    let building = into.begin().map_err(RestoreDirError::from)?;
+    let replayed = data_dir::while_flushing(&building, into, |file| {
+        let directory = into.same_volume();
+        Ok(database::replay(source, &plan, file, directory, progress)?)
+    })?;
+    fork.limits.require_runnable(&replayed)?;
+
+    // A volume that is too small must fail the restore before the store changes.
+    let identity = &identity.starting_at(replayed.raft_index);
+    let staged = building.finish(identity).map_err(RestoreDirError::from)?;
     replaced::announce(into, &replayed, progress);
-    Ok(Forked {
+
+    let base = &replayed.chain.base;
+    let data = BuiltData {
+        base: (base.key.to_string(), base.bytes),
+        restored: replayed.chain.to,
+        bumped_to,
+        cluster: identity.cluster().id().0,
+        origin: replayed.origin,
+    };
+    Ok(Built {
         staged,
         replayed,
-        timeline,
-        revision,
+        data,
+        destination,
     })
+}
+
+/// Runs the steps 2 and 3 for an earlier [`build`] from the same store, which must be [current](BuiltData::is_current) in the
+/// listing of `source`. Returns the new timeline.
+pub fn resume(
+    source: &RestoreSource<'_>,
+    fork: &Fork<'_>,
+    staged: &StagedDataDir,
+    data: &BuiltData,
+    progress: &dyn Observer,
+) -> Result<Option<TimelineId>, ForkError> {
+    let first_backup = FirstBackup {
+        source,
+        fork,
+        earlier_destination: source.listing,
+        data,
+        progress,
+    };
+    first_backup.store(staged)
 }
 
 /// Lists the store of the restored cluster, and fails if the restore must not write to it.
@@ -193,36 +271,44 @@ fn list_destination(
 struct FirstBackup<'a> {
     source: &'a RestoreSource<'a>,
     fork: &'a Fork<'a>,
-    identity: &'a Identity,
-    destination_before_replay: &'a Listing,
-    replayed: &'a Replayed,
-    database: &'a FileAt,
-    /// The revision after the bump.
-    revision: Revision,
+    /// A listing of the destination that has the restored full snapshot, if any listing has it.
+    earlier_destination: &'a Listing,
+    data: &'a BuiltData,
     progress: &'a dyn Observer,
 }
 
 impl FirstBackup<'_> {
+    /// Verifies the database, and backs it up if there is a destination. Returns the cluster's timeline in that case.
+    fn store(&self, staged: &StagedDataDir) -> Result<Option<TimelineId>, ForkError> {
+        let database = FileAt::open(&staged.database())
+            .map_err(|error| RestoreDirError::ReadBack(ReadBackError::Open(error)))?;
+
+        match self.fork.destination {
+            Some(location) => self.store_in(location, &database).map(Some),
+            None => self.verify(&database).map(|()| None),
+        }
+    }
+
     /// Stores the record and the snapshot. Returns the cluster's timeline, which is a new one unless its record was denied.
-    fn store(&self, location: &Location) -> Result<TimelineId, ForkError> {
+    fn store_in(&self, location: &Location, database: &FileAt) -> Result<TimelineId, ForkError> {
         // The old cluster may have stored snapshots during the replay. The record must list them, or they would suggest
         // a second writer.
         let listing = list_destination(self.source, self.fork, location)?;
 
         // A concurrent restore may have bumped to the same revisions during the replay.
-        fork::require_headroom(&listing, self.revision)?;
+        fork::require_headroom(&listing, self.fork.seen, self.data.bumped_to)?;
 
         // The snapshot is dated like the record, which marks the timeline as unclaimed until a cluster writes to it.
-        let cluster_id = self.identity.cluster().id();
-        let author = author(cluster_id, self.fork.writer.clone(), self.replayed.origin);
+        let cluster = ClusterId(self.data.cluster);
+        let author = author(cluster, self.fork.writer.clone(), self.data.origin);
         let created = UnixSeconds::of(author.now).ok_or(ForkError::Unnameable(author.now))?;
-        let name = Name::full(self.revision, created, Codec::Gzip, false);
+        let name = Name::full(self.data.bumped_to, created, Codec::Gzip, false);
         let timeline = self.new_timeline(&listing, &author);
 
         let runtime = self.source.runtime;
         match runtime.block_on(write_record(location, &timeline)) {
             Ok(()) => {
-                let snapshot = self.upload(location, &timeline, name)?;
+                let snapshot = self.upload(location, &timeline, name, database)?;
                 self.withdraw_if_claimed(location, &timeline, &snapshot.key)?;
                 Ok(timeline.id)
             }
@@ -230,7 +316,7 @@ impl FirstBackup<'_> {
                 self.progress.warn(&format!(
                     "the restore continues without a new timeline: {refusal}"
                 ));
-                self.upload_unless_denied(location, listing.timeline(), name)?;
+                self.upload_unless_denied(location, listing.timeline(), name, database)?;
                 Ok(listing.timeline().id)
             }
             Err(error) => Err(error.into()),
@@ -239,24 +325,25 @@ impl FirstBackup<'_> {
 
     fn new_timeline(&self, listing: &Listing, author: &Author) -> Timeline {
         let reason = self.fork.reason;
-        let chain = &self.replayed.chain;
 
         // The parent is the timeline of the restored base. Garbage collection may have made the replay start again from a
         // later full snapshot, which only the new listing has. It may also have deleted the base since the replay, and
         // then only the earlier listing has it.
-        let is_base_listed = listing
-            .all_snapshots()
-            .any(|snapshot| *snapshot == chain.base);
-        let listing_with_base = if is_base_listed {
+        let listing_with_base = if self.data.base_in(listing).is_some() {
             listing
         } else {
-            self.destination_before_replay
+            self.earlier_destination
         };
-        let writer = self.fork.writer.as_deref();
-        let (parent, fork_revision) = fork::parent(reason, listing_with_base, chain, writer);
+        let (parent, fork_revision) = fork::parent(
+            reason,
+            listing_with_base,
+            self.data.base_in(listing_with_base),
+            self.data.restored,
+            self.fork.writer.as_deref(),
+        );
 
         let placement = Placement::Shared {
-            first: self.revision,
+            first: self.data.bumped_to,
         };
         let timelines = listing.timelines();
         let mut timeline = timelines.start(reason, parent, fork_revision, placement, author);
@@ -266,20 +353,30 @@ impl FirstBackup<'_> {
         timeline
     }
 
+    /// Verifies a database that is not uploaded. An upload includes the verification.
+    fn verify(&self, database: &FileAt) -> Result<(), ForkError> {
+        verify_database(database, self.data.bumped_to, self.progress)
+            .map_err(|error| RestoreDirError::ReadBack(error).into())
+    }
+
     fn upload(
         &self,
         location: &Location,
         timeline: &Timeline,
         name: Name,
-    ) -> Result<Object, UploadError> {
-        upload::store(
-            self.source.runtime,
-            location,
-            timeline,
-            name,
-            self.database,
-            self.progress,
-        )
+        file: &FileAt,
+    ) -> Result<Object, ForkError> {
+        let database = LocalDatabase {
+            file,
+            spool: self.source.spool,
+        };
+        let runtime = self.source.runtime;
+
+        match upload::store(runtime, location, timeline, name, database, self.progress) {
+            // A caller may continue without the store after a failed upload, but not with an invalid database.
+            Err(UploadError::Invalid(error)) => Err(RestoreDirError::ReadBack(error).into()),
+            uploaded => Ok(uploaded?),
+        }
     }
 
     /// Deletes the uploaded snapshot and fails if a timeline that started during the upload owns that snapshot.
@@ -314,12 +411,13 @@ impl FirstBackup<'_> {
         location: &Location,
         timeline: &Timeline,
         name: Name,
-    ) -> Result<(), UploadError> {
-        match self.upload(location, timeline, name) {
-            Err(UploadError::Store(error)) if is_denied(&error) => {
+        database: &FileAt,
+    ) -> Result<(), ForkError> {
+        match self.upload(location, timeline, name, database) {
+            Err(ForkError::Upload(UploadError::Store(error))) if is_denied(&error) => {
                 self.progress
                     .warn(&format!("the restored cluster has no backup yet: {error}"));
-                Ok(())
+                self.verify(database)
             }
             result => result.map(drop),
         }

@@ -8,6 +8,7 @@ use druid_backup_core::codec::{self, Codec, HEAD, Magic};
 use druid_backup_core::delta::{Decoder, Event, Summary};
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::Kind;
+use druid_etcd_format::bolt::ReadAt;
 use druid_etcd_format::snapshot_file::{Extent, SnapshotDamage};
 use druid_store::codec::{Limit, unpack};
 use druid_store::encrypted::is_name_of;
@@ -129,6 +130,38 @@ pub(super) fn each_piece(
         }
         take(&piece[..length])?;
     }
+}
+
+/// Fills the buffer. The piece is empty at the end of the input.
+pub(super) fn next_piece(input: &mut impl Read, mut buffer: Vec<u8>) -> Result<Vec<u8>, ReadError> {
+    let length = fill(input, &mut buffer).map_err(|error| classify(&error))?;
+    buffer.truncate(length);
+    Ok(buffer)
+}
+
+/// Returns the first piece of a local file, which suffices for its meta pages.
+pub(super) fn head(file: &dyn ReadAt<Error = io::Error>) -> io::Result<Vec<u8>> {
+    let mut head = vec![0; piece_length(file.size())];
+    file.read_at(0, &mut head)?;
+    Ok(head)
+}
+
+/// Like [`each_piece`], for a local file.
+pub(super) fn each_piece_at(
+    file: &dyn ReadAt<Error = io::Error>,
+    mut take: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut buffer = vec![0; PIECE];
+    for offset in (0..file.size()).step_by(PIECE) {
+        let piece = &mut buffer[..piece_length(file.size() - offset)];
+        file.read_at(offset, piece)?;
+        take(piece)?;
+    }
+    Ok(())
+}
+
+fn piece_length(remaining: u64) -> usize {
+    usize::try_from(remaining).map_or(PIECE, |remaining| remaining.min(PIECE))
 }
 
 /// Reads until the buffer is full or the input ends.

@@ -5,9 +5,13 @@
 //! must discard the output of a failed replay.
 //!
 //! Decompression is half of the work, so it runs on a separate thread.
+//!
+//! A restore that omits the key history needs two passes. The first reads the outline of the full snapshot, and keeps a
+//! [`Recording`] of what the deltas add. The second then downloads and parses no delta.
 
 mod decompress;
 mod failure;
+mod recording;
 
 use std::io;
 use std::sync::mpsc::{Receiver, RecvError, sync_channel};
@@ -16,6 +20,7 @@ use druid_backup_core::listing::{Chain, Object};
 use druid_backup_core::replay::{
     BoundaryTimes, LiveRowScan, Plan, Replay, ReplayReport, RowSelection, SelectingSink,
 };
+use druid_common::files::scratch::Scratch;
 use druid_etcd_format::bolt::{DrainError, ReadAt, Sink};
 use druid_etcd_format::snapshot_file::Database;
 
@@ -23,14 +28,18 @@ use self::decompress::Piece;
 pub use self::failure::PlanError;
 pub(super) use self::failure::ReplayFailure;
 use self::failure::SinkError;
+use self::recording::{Recorder, Recording, RecordingFile};
 use super::base::Base;
+use super::database::Values;
 use super::progress::{ObservedFile, Observer, Progress};
 use super::read::Events;
-use super::shrinking_file::ShrinkingFile;
 use super::source::RestoreSource;
+use super::spare_space::spare_bytes;
 
 /// Number of 256 KiB pieces buffered for replay. This bounds memory regardless of delta size.
 const BUFFERED_PIECES: usize = 8;
+/// A recording of this size usually stays in the page cache.
+const ALWAYS_USEFUL_RECORDING_BYTES: u64 = 1 << 30;
 
 pub(super) struct WrittenDatabase {
     pub(super) report: ReplayReport,
@@ -39,51 +48,113 @@ pub(super) struct WrittenDatabase {
     pub(super) boundary_times: BoundaryTimes,
 }
 
+/// The result of the first pass.
+#[derive(Default)]
+pub(super) struct Selected {
+    selection: RowSelection,
+    /// `None` if the second pass must replay the deltas itself.
+    recorded: Option<(Recording, Ending)>,
+}
+
+/// What a replay knows after its last delta.
+struct Ending {
+    report: ReplayReport,
+    boundary_times: BoundaryTimes,
+}
+
 /// The two passes over a chain: [`Self::select_rows`], and then [`Self::write`].
 pub(super) struct ChainReplay<'a> {
     pub(super) source: &'a RestoreSource<'a>,
     pub(super) chain: &'a Chain,
     pub(super) plan: &'a Plan,
+    pub(super) values: Values,
     pub(super) progress: &'a dyn Observer,
 }
 
 impl ChainReplay<'_> {
     /// Finds the rows that the plan retains. Reads nothing if it retains all.
-    pub(super) fn select_rows(&self, base: &Base) -> Result<RowSelection, ReplayFailure> {
+    pub(super) fn select_rows(&self, base: &Base) -> Result<Selected, ReplayFailure> {
         let Some(mut scan) = LiveRowScan::new(self.plan.retained) else {
-            return Ok(RowSelection::default());
+            return Ok(Selected::default());
         };
 
         self.progress.start_stage(
             "scanning the full snapshot",
             Some(base.summary.bytes_in_use),
         )?;
-        let mut replay = self.copy_base(&base.file, &mut scan)?;
-        self.apply_deltas("scanning delta snapshots", &mut replay, &mut scan)?;
+        let replay = self.copy_base(&base.structure(), &mut scan)?;
 
-        let report = self.finish(replay, &mut scan)?;
-        Ok(scan.finish(report.revision))
+        let mut recorder = Recorder::new(&mut scan, self.recording_file(base)?);
+        let ending = self.complete("scanning delta snapshots", replay, &mut recorder)?;
+        let recording = recorder.finish();
+
+        Ok(Selected {
+            selection: scan.finish(ending.report.revision),
+            recorded: recording.map(|recording| (recording, ending)),
+        })
     }
 
     /// Writes the database into an empty sink. The temporary file of the base is freed while it is copied.
     pub(super) fn write(
         &self,
         base: Base,
-        selection: RowSelection,
+        selected: Selected,
         into: &mut impl Sink<Error = DrainError<io::Error>>,
     ) -> Result<WrittenDatabase, ReplayFailure> {
-        let mut sink = SelectingSink::new(into, selection);
+        let mut sink = SelectingSink::new(into, selected.selection);
 
+        let activity = match self.values {
+            Values::Required => "writing the database",
+            Values::Ignored => "measuring the database",
+        };
         self.progress
-            .start_stage("writing the database", Some(base.summary.bytes_in_use))?;
-        let mut replay = self.copy_base(&ShrinkingFile::new(base.file)?, &mut sink)?;
-        self.apply_deltas("applying delta snapshots", &mut replay, &mut sink)?;
+            .start_stage(activity, Some(base.summary.bytes_in_use))?;
+        let database_bytes = base.summary.database_bytes();
+        let file = base.into_file()?;
+        let replay = self.copy_base(&Database::with_size(&*file, database_bytes), &mut sink)?;
+        drop(file);
+
+        let stage = "applying delta snapshots";
+        let ending = match selected.recorded {
+            Some((recording, ending)) => {
+                self.progress.start_stage(stage, Some(recording.bytes()))?;
+                recording.play(&mut sink, self.progress)?;
+                ending
+            }
+            None => self.complete(stage, replay, &mut sink)?,
+        };
+
+        Ok(WrittenDatabase {
+            report: ending.report,
+            rows: sink.kept(),
+            boundary_times: ending.boundary_times,
+        })
+    }
+
+    /// The rows of the recording enlarge the database too, by up to twice their size. Beyond the size of the base, the
+    /// deltas mostly overwrite each other, and a slow volume would take longer than a second download.
+    fn recording_file(&self, base: &Base) -> io::Result<RecordingFile> {
+        let directory = self.source.spool;
+        let fitting_bytes = spare_bytes(directory, base.summary.bytes)? / 3;
+        let useful_bytes = base.summary.bytes.max(ALWAYS_USEFUL_RECORDING_BYTES);
+
+        let scratch = Scratch::new(directory, self.progress.volume())?;
+        let max_bytes = fitting_bytes.min(useful_bytes);
+        Ok(RecordingFile::new(scratch, max_bytes, self.values))
+    }
+
+    /// Continues a replay from the end of its base.
+    fn complete(
+        &self,
+        stage: &'static str,
+        mut replay: Replay,
+        sink: &mut impl Sink<Error: SinkError>,
+    ) -> Result<Ending, ReplayFailure> {
+        self.apply_deltas(stage, &mut replay, sink)?;
 
         let boundary_times = replay.boundary_times();
-        let report = self.finish(replay, &mut sink)?;
-        Ok(WrittenDatabase {
-            report,
-            rows: sink.kept(),
+        Ok(Ending {
+            report: self.finish(replay, sink)?,
             boundary_times,
         })
     }
@@ -93,7 +164,7 @@ impl ChainReplay<'_> {
         base: &dyn ReadAt<Error = io::Error>,
         sink: &mut impl Sink<Error: SinkError>,
     ) -> Result<Replay, ReplayFailure> {
-        let database = Database::of(ObservedFile(base, self.progress));
+        let database = ObservedFile(base, self.progress);
 
         Replay::begin(database, self.plan.clone(), Some(self.chain.to), sink)
             .map_err(|error| ReplayFailure::from_copy(&self.chain.base.key, error))

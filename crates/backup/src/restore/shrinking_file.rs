@@ -93,19 +93,19 @@ mod tests {
     use druid_common::files::scratch::Volume;
     use druid_etcd_format::bolt::{Sink as _, walk};
 
-    use super::super::output::{close, into_file};
+    use super::super::output::FileSink;
     use super::*;
 
     #[test]
     fn pages_are_freed_after_their_rows_were_read() {
         let scratch = Scratch::new(&std::env::temp_dir(), Volume::Idle).unwrap();
-        let mut sink = into_file(scratch.file(), Volume::Idle);
+        let mut sink = FileSink::new(scratch.file(), Volume::Idle).unwrap();
         // The second bucket is embedded in the root page, which is read again after the first batches.
         for (bucket, rows, bytes) in [(b"a", 3000_u16, 9000), (b"b", 1, 1)] {
             sink.bucket(bucket).unwrap();
             (0..rows).for_each(|it| sink.row(&it.to_be_bytes(), &vec![7; bytes]).unwrap());
         }
-        close(sink, scratch.file()).unwrap();
+        sink.close().unwrap();
         let consumed = ShrinkingFile::freeing_if(true, FileAt::new(scratch).unwrap()).unwrap();
         let mut intact = 0;
         let count = |row: druid_etcd_format::bolt::Row<'_>| {

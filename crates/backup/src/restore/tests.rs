@@ -12,6 +12,7 @@ mod forks;
 mod layout;
 mod member;
 mod offline;
+mod passes;
 mod progress;
 mod random;
 mod targets;
@@ -129,7 +130,7 @@ impl Fixture {
         base_choice: BaseChoice,
     ) -> Result<RestoredDatabase, RestoreError> {
         self.source(&self.listing(), Target::Latest, |source| {
-            self.replay(&RestoreSource {
+            self.replay_and_test(&RestoreSource {
                 base_choice,
                 loss,
                 ..source
@@ -138,7 +139,25 @@ impl Fixture {
     }
 
     fn restore_to(&self, target: Target) -> Result<RestoredDatabase, RestoreError> {
-        self.source(&self.listing(), target, |source| self.replay(&source))
+        self.source(&self.listing(), target, |source| {
+            self.replay_and_test(&source)
+        })
+    }
+
+    /// Every restore in these tests also checks that a test restore predicts its result.
+    fn replay_and_test(
+        &self,
+        source: &RestoreSource<'_>,
+    ) -> Result<RestoredDatabase, RestoreError> {
+        let restored = self.replay(source);
+        let tested = database::test(source, &Plan::without_members(), &Unobserved);
+
+        let result = restored.as_ref().map(|restored| &restored.replayed);
+        assert_eq!(
+            tested.as_ref().map_err(ToString::to_string),
+            result.map_err(ToString::to_string)
+        );
+        restored
     }
 
     fn source<T>(

@@ -1,15 +1,20 @@
 //! Stores a local database as a full snapshot.
+//!
+//! **Invariant:** the object appears only after the database has passed [`verify_database`], and stays only if it can be read
+//! back. The upload keeps the database's outline for that check, which therefore does not read the file again.
 
 use std::io::{self, Write as _};
+use std::path::Path;
 use std::sync::Arc;
 
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::{Key, Name};
 use druid_backup_core::timeline::Timeline;
 use druid_common::files::read_at::FileAt;
+use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::ReadAt as _;
 use druid_store::StoreError;
-use druid_store::codec::{Packer, Packing, max_compressed_bytes};
+use druid_store::codec::{Packer, Packing, compression_threads, max_compressed_bytes};
 use druid_store::encrypted::upload_name;
 use druid_store::location::Location;
 use druid_store::read::store_error;
@@ -19,11 +24,10 @@ use thiserror::Error;
 use tokio::runtime::Handle;
 
 use super::copy_object;
-use super::progress::Observer;
-use super::read::{PIECE, ReadError};
-
-/// Number of compression threads.
-const THREADS: usize = 2;
+use super::outline::{OutlineSpool, StoredOutline};
+use super::progress::{ObservedFile, Observer};
+use super::read::{self, ReadError};
+use super::read_back::{ReadBackError, verify_database};
 
 #[derive(Debug, Error)]
 pub enum UploadError {
@@ -31,23 +35,32 @@ pub enum UploadError {
     Store(#[from] StoreError),
     #[error("cannot read the new database for the upload: {0}")]
     Disk(io::Error),
+    #[error("the database failed verification: {0}")]
+    Invalid(ReadBackError),
     #[error("{object} failed verification after the upload and was deleted: {why}")]
     ReadBack { object: Box<Key>, why: ReadError },
 }
 
-/// Uploads the database and its checksum with gzip. The snapshot becomes the base for restores, so it is deleted unless
-/// it can be read back.
+/// A database on local disk.
+#[derive(Clone, Copy, Debug)]
+pub struct LocalDatabase<'a> {
+    pub file: &'a FileAt,
+    /// A directory for a temporary file.
+    pub spool: &'a Path,
+}
+
+/// Uploads the database and its checksum with gzip. The database must have the revision in `name`.
 pub fn store(
     runtime: &Handle,
     location: &Location,
     timeline: &Timeline,
     name: Name,
-    database: &FileAt,
+    database: LocalDatabase<'_>,
     progress: &dyn Observer,
 ) -> Result<Object, UploadError> {
     let name = upload_name(location.store.as_ref(), name);
     let key = Key::new(&location.prefix, name).in_layout(timeline.layout());
-    let bytes = database.size();
+    let bytes = database.file.size();
     let (sink, mut body) = Sink::new(Some(max_compressed_bytes(bytes)));
     body.timeline = Some(timeline.record_digest());
     let mut upload = Upload::start(
@@ -56,12 +69,10 @@ pub fn store(
         key.to_string(),
         (sink, body),
     );
-    if let Err(error) = pack(database, bytes, &mut upload, progress) {
+
+    if let Err(error) = pack_and_verify(database, key.name.last(), &mut upload, progress) {
         upload.abandon();
-        return Err(match store_error(&error) {
-            Some(failure) => failure.clone().into(),
-            None => UploadError::Disk(error),
-        });
+        return Err(error);
     }
     let object = Object {
         key,
@@ -82,26 +93,42 @@ pub fn store(
     }
 }
 
-fn pack(
-    database: &FileAt,
-    bytes: u64,
+fn pack_and_verify(
+    database: LocalDatabase<'_>,
+    revision: Revision,
     upload: &mut Upload,
     progress: &dyn Observer,
-) -> io::Result<()> {
-    progress.start_stage("uploading the full snapshot", Some(bytes))?;
-    let mut packer = Packer::new(Packing::Gzip, THREADS, upload)?;
+) -> Result<(), UploadError> {
+    let outline = pack(database, upload, progress).map_err(|error| match store_error(&error) {
+        Some(failure) => failure.clone().into(),
+        None => UploadError::Disk(error),
+    })?;
+
+    let verified = match &outline {
+        Some(outline) => verify_database(outline, revision, progress),
+        None => verify_database(database.file, revision, progress),
+    };
+    verified.map_err(UploadError::Invalid)
+}
+
+/// Returns the outline of the database, if the volume has space for it.
+fn pack(
+    LocalDatabase { file, spool }: LocalDatabase<'_>,
+    upload: &mut Upload,
+    progress: &dyn Observer,
+) -> io::Result<Option<StoredOutline>> {
+    progress.start_stage("uploading the full snapshot", Some(file.size()))?;
+    let mut outline = OutlineSpool::if_spare(&read::head(file)?, spool, progress.volume())?;
+    let mut packer = Packer::new(Packing::Gzip, compression_threads(), upload)?;
     let mut digest = Sha256::new();
-    let mut piece = vec![0; PIECE];
-    let mut at = 0;
-    while at < bytes {
-        let length = usize::try_from(bytes - at).unwrap_or(PIECE).min(PIECE);
-        let piece = piece.get_mut(..length).unwrap_or_default();
-        database.read_at(at, piece)?;
-        digest.update(&*piece);
+
+    read::each_piece_at(&ObservedFile(file, progress), |piece| {
+        digest.update(piece);
         packer.write_all(piece)?;
-        at += length as u64;
-        progress.advance(length as u64)?;
-    }
+        outline.as_mut().map_or(Ok(()), |spool| spool.feed(piece))
+    })?;
+
     packer.write_all(&digest.finalize())?;
-    packer.finish().map(drop)
+    packer.finish()?;
+    outline.map(OutlineSpool::finish).transpose()
 }

@@ -1,7 +1,7 @@
 //! The *outline* of a database: everything that a [scan](crate::scan) reads. The values of etcd's keys read as zeros.
 //!
-//! [`super::Reader`] needs random access, but a download is sequential. A verification therefore stores the outline, which
-//! is a small part of a typical database, and walks that instead of a complete copy.
+//! [`super::Reader`] needs random access, but a download or an upload is sequential. Such a pass therefore stores the
+//! outline, which is a small part of a typical database, and the walks that need no values read that instead.
 //!
 //! # Invariant
 //!
@@ -17,12 +17,14 @@
 //! Each page has a series of fragments: the offset in the page as `u32`, the length as `u32`, and the bytes. The outline
 //! is temporary, so the index of the pages stays in memory, with 8 bytes per page.
 
+use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::ops::Range;
 
 use super::read::{self, ReadAt};
 use super::{BoltDamage, ELEMENT, HEADER, IS_BUCKET, LEAF, grow, u16_at, u32_at, u64_at};
+use crate::Revision;
 use crate::mvcc::KeyValue;
 
 /// A shorter record is kept whole, because a separate fragment would save little.
@@ -31,6 +33,8 @@ const MAX_WHOLE_RECORD_BYTES: u64 = 64;
 const MAX_OUTLINED_NODE_BYTES: u64 = 16 << 20;
 const FRAGMENT_HEADER: usize = 8;
 const META_PAGES: u64 = 2;
+/// The minimum size of a read. It covers dozens of pages, which a walk often visits in turn.
+const READ_AHEAD_BYTES: u64 = 8 << 10;
 
 /// The start and the end of ranges, lowest first. They can overlap.
 type Ranges = BinaryHeap<Reverse<(u64, u64)>>;
@@ -39,6 +43,8 @@ type Ranges = BinaryHeap<Reverse<(u64, u64)>>;
 #[derive(Debug)]
 pub struct OutlineWriter {
     page_size: usize,
+    /// The first revision whose values are kept.
+    values_from: Option<Revision>,
     /// The received bytes that do not fill a page yet.
     partial_page: Vec<u8>,
     /// The file ranges that remain to be kept.
@@ -55,6 +61,7 @@ impl OutlineWriter {
         let page_size = read::page_size(head)?;
         Ok(Self {
             page_size,
+            values_from: None,
             partial_page: Vec::new(),
             needed: BinaryHeap::from([Reverse((0, META_PAGES * page_size as u64))]),
             records: Ranges::new(),
@@ -62,20 +69,35 @@ impl OutlineWriter {
         })
     }
 
+    /// Also keeps the values whose [`KeyValue::mod_revision`] is at least `first`.
+    #[must_use]
+    pub fn keeping_values_from(self, first: Option<Revision>) -> Self {
+        Self {
+            values_from: first,
+            ..self
+        }
+    }
+
     /// Adds the next chunk, and returns the bytes that the caller must append to the output.
     pub fn feed(&mut self, chunk: &[u8]) -> Vec<u8> {
-        let mut received = std::mem::take(&mut self.partial_page);
-        received.extend_from_slice(chunk);
+        // Chunks of whole pages, which are the rule, are not copied.
+        let mut joined = std::mem::take(&mut self.partial_page);
+        let received = if joined.is_empty() {
+            chunk
+        } else {
+            joined.extend_from_slice(chunk);
+            &joined
+        };
 
         let earlier_output = self.page_ends.last().copied().unwrap_or(0);
         let mut output = Vec::new();
-        for page in received.chunks_exact(self.page_size) {
+        let mut pages = received.chunks_exact(self.page_size);
+        for page in &mut pages {
             self.add_page(page, &mut output);
             self.page_ends.push(earlier_output + output.len() as u64);
         }
 
-        received.drain(..received.len() - received.len() % self.page_size);
-        self.partial_page = received;
+        self.partial_page = pages.remainder().to_vec();
         output
     }
 
@@ -87,6 +109,7 @@ impl OutlineWriter {
             page_size: self.page_size as u64,
             size: whole_pages + self.partial_page.len() as u64,
             page_ends: self.page_ends,
+            window: RefCell::default(),
         }
     }
 
@@ -122,7 +145,7 @@ impl OutlineWriter {
     fn keep_record(&mut self, record: Range<u64>, head: &[u8]) {
         let value =
             KeyValue::locate_value(head).filter(|value| value.end <= record.end - record.start);
-        let Some(value) = value else {
+        let Some(value) = value.filter(|_| !self.keeps_value_of(head)) else {
             self.needed.push(Reverse((record.start, record.end)));
             return;
         };
@@ -133,6 +156,12 @@ impl OutlineWriter {
             self.needed
                 .push(Reverse((record.start + value.end, record.end)));
         }
+    }
+
+    fn keeps_value_of(&self, head: &[u8]) -> bool {
+        self.values_from.is_some_and(|first| {
+            KeyValue::mod_revision_in(head).is_none_or(|revision| revision >= first.get())
+        })
     }
 
     /// Removes the first contiguous run of needed bytes below the file offset `limit`.
@@ -222,20 +251,44 @@ pub struct Outline<S> {
     /// The size of the original file.
     size: u64,
     page_ends: Vec<u64>,
+    window: RefCell<Window>,
 }
 
-impl<S: ReadAt> Outline<S> {
-    fn read_fragments(&self, page: u64) -> Result<Vec<u8>, S::Error> {
-        let end_of = |page| self.page_ends.get(usize::try_from(page).ok()?).copied();
-        // An incomplete last page has no fragments.
-        let Some(end) = end_of(page) else {
-            return Ok(Vec::new());
-        };
-        let start = page.checked_sub(1).and_then(end_of).unwrap_or(0);
+/// The part of the fragments that was read last.
+#[derive(Debug, Default)]
+struct Window {
+    start: u64,
+    bytes: Vec<u8>,
+}
 
-        let mut fragments = vec![0; relative(&(start..end), start).len()];
-        self.fragments.read_at(start, &mut fragments)?;
-        Ok(fragments)
+impl Window {
+    fn read<S: ReadAt>(&mut self, source: &S, range: &Range<u64>) -> Result<&[u8], S::Error> {
+        let is_buffered =
+            self.start <= range.start && range.end <= self.start + self.bytes.len() as u64;
+
+        if !is_buffered {
+            let read_ahead_end = source.size().min(range.start + READ_AHEAD_BYTES);
+            let wanted = range.start..range.end.max(read_ahead_end);
+
+            // A failed read must leave the window empty.
+            let mut bytes = std::mem::take(&mut self.bytes);
+            bytes.resize(relative(&wanted, wanted.start).len(), 0);
+            source.read_at(wanted.start, &mut bytes)?;
+            *self = Self {
+                start: wanted.start,
+                bytes,
+            };
+        }
+        Ok(&self.bytes[relative(range, self.start)])
+    }
+}
+
+impl<S> Outline<S> {
+    /// Returns where the fragments of a page are. An incomplete last page has none.
+    fn fragments_of(&self, page: u64) -> Option<Range<u64>> {
+        let end_of = |page| self.page_ends.get(usize::try_from(page).ok()?).copied();
+        let start = page.checked_sub(1).and_then(end_of).unwrap_or(0);
+        Some(start..end_of(page)?)
     }
 }
 
@@ -249,10 +302,13 @@ impl<S: ReadAt> ReadAt for Outline<S> {
     fn read_at(&self, offset: u64, into: &mut [u8]) -> Result<(), S::Error> {
         into.fill(0);
         let end = offset + into.len() as u64;
+        let mut window = self.window.borrow_mut();
 
         for page in offset / self.page_size..end.div_ceil(self.page_size) {
-            let fragments = self.read_fragments(page)?;
-            let mut rest = fragments.as_slice();
+            let Some(fragments) = self.fragments_of(page) else {
+                break;
+            };
+            let mut rest = window.read(&self.fragments, &fragments)?;
 
             while let Some((within_page, bytes)) = take_fragment(&mut rest) {
                 let start = page * self.page_size + within_page;

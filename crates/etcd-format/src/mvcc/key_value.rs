@@ -43,6 +43,16 @@ impl<'a> KeyValue<'a> {
         Fields::locate_bytes(head, 5)
     }
 
+    /// Returns the revision of a record that starts with `head`, or `None` if `head` does not show it.
+    pub(crate) fn mod_revision_in(head: &[u8]) -> Option<i64> {
+        let mut fields = Fields::of(head);
+        let mut complete_fields = std::iter::from_fn(|| fields.next_field().ok()?);
+        complete_fields
+            .find(|field| field.number == 3)?
+            .signed()
+            .ok()
+    }
+
     /// Appends the record in etcd's encoding.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_bytes(out, 1, self.key);

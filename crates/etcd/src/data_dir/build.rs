@@ -59,6 +59,11 @@ impl Part {
 }
 
 impl StagedDataDir {
+    /// Returns the path of the new database.
+    pub fn database(&self) -> PathBuf {
+        database_of(&self.part.path)
+    }
+
     /// Adds a file, which then appears together with the new data. The path is relative to the data directory.
     pub fn add_file(&self, relative: &str, bytes: &[u8]) -> Result<(), DataDirError> {
         let path = self.part.path.join(relative);
@@ -135,26 +140,41 @@ impl DataDir {
     /// Removes the directories of abandoned builds, and returns their paths.
     pub(crate) fn remove_leftovers(&self) -> Result<Vec<PathBuf>, DataDirError> {
         let mut removed = Vec::new();
-        for (path, ending) in self.siblings()? {
-            if !is_part(&ending) {
-                continue;
-            }
-            let dir = match File::open(&path) {
-                Ok(dir) => dir,
-                Err(error) if is_absent(&error) => continue,
-                Err(error) => return Err(DataDirError::io(&path)(error)),
-            };
-            match Flock::lock(dir, FlockArg::LockExclusiveNonblock) {
-                Ok(_held) => {
-                    fs::remove_dir_all(&path).map_err(DataDirError::io(&path))?;
-                    removed.push(path);
-                }
-                Err((_, Errno::EWOULDBLOCK)) => {}
-                Err((_, errno)) => return Err(DataDirError::errno(&path, errno)),
+        for path in self.parts()? {
+            if let Some(mut part) = self.lock_abandoned(path)? {
+                fs::remove_dir_all(&part.path).map_err(DataDirError::io(&part.path))?;
+                part.keep();
+                removed.push(part.path.clone());
             }
         }
         removed.sort_unstable();
         Ok(removed)
+    }
+
+    /// Returns the directories of all builds, active or abandoned.
+    pub(super) fn parts(&self) -> Result<Vec<PathBuf>, DataDirError> {
+        let siblings = self.siblings()?.into_iter();
+        let parts = siblings.filter(|(_, ending)| is_part(ending));
+        Ok(parts.map(|(path, _)| path).collect())
+    }
+
+    /// Takes over the directory of a build. Returns `None` if the build is active, or its directory is gone.
+    pub(super) fn lock_abandoned(&self, path: PathBuf) -> Result<Option<Part>, DataDirError> {
+        let directory = match File::open(&path) {
+            Ok(directory) => directory,
+            Err(error) if is_absent(&error) => return Ok(None),
+            Err(error) => return Err(DataDirError::io(&path)(error)),
+        };
+
+        match Flock::lock(directory, FlockArg::LockExclusiveNonblock) {
+            Ok(held) => Ok(Some(Part {
+                dir: self.clone(),
+                path,
+                held: Some(held),
+            })),
+            Err((_, Errno::EWOULDBLOCK)) => Ok(None),
+            Err((_, errno)) => Err(DataDirError::errno(&path, errno)),
+        }
     }
 
     /// Returns the sibling directories whose names start with this directory's name, each with its suffix.

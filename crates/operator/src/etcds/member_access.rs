@@ -160,7 +160,7 @@ impl Cluster {
     /// Fails if an object cannot be read.
     pub(crate) async fn survivors(&mut self) -> Result<Survivors, TaskFailure> {
         let etcd = self.etcd().await?;
-        let (spec, objects) = self.objects(&etcd).await?;
+        let (spec, mut objects) = self.objects(&etcd).await?;
         let leases = self.apis.leases(&self.key).await;
         let leases = leases.map_err(|error| failed(&error))?;
         let (mut resources, mut fresh) = (BTreeMap::new(), BTreeSet::new());
@@ -177,8 +177,13 @@ impl Cluster {
             let owned =
                 MemberResources::from_objects(objects.pods.get(&pod), claim.as_ref(), lease);
             let renewed = lease.and_then(renew_time);
-            if renewed.is_some_and(|it| now().duration_since(it) < FRESH_LEASE) {
+            let is_fresh = renewed.is_some_and(|it| now().duration_since(it) < FRESH_LEASE);
+            if is_fresh && !owned.is_ordered_to_hold() {
                 fresh.insert(MemberName(member.clone()));
+            }
+            // Behind a NetworkPolicy, the query of a stopped etcd would last until its timeout.
+            if owned.is_on_hold() {
+                objects.pods.remove(&pod);
             }
             resources.insert(MemberName(member), owned);
         }

@@ -10,22 +10,22 @@ use druid_api::TaskResult;
 use druid_common::clock::now;
 use druid_etcd::compare;
 use druid_operator_core::ops_task::{
-    Backup, EtcdLookup, NotRestorable, Phase, Progress, Recovery, RecoveryCluster, RecoveryInputs,
-    RecoveryStep, Sidecar, TEST_RESTORE_TIMEOUT, TaskFailure, TaskOutput, recovery_summary,
+    Backup, EtcdLookup, NotRestorable, Phase, Progress, QuorumProbe, Recovery, RecoveryCluster,
+    RecoveryInputs, RecoveryStep, Sidecar, TEST_RESTORE_TIMEOUT, TaskFailure, TaskOutput,
+    recovery_summary,
 };
 use druid_sidecar_core::relay::SidecarRequest;
 use druid_upgrade::etcd::cluster::Hashes;
 use druid_upgrade::etcd::member::MemberName;
 use jiff::Timestamp;
 use scope::{Scope, ScopeObservation};
+use tokio::time::Instant;
 
 use super::restore;
 use super::runner::{Operation, Outcome, TaskContext, run};
 
-/// The timeout of the first linearizable read. An election may be in progress, so it exceeds etcd's own 7 s timeout.
-const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(8);
-/// The timeout of later linearizable reads.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the reconcile loop usually takes to write a reported result.
+const STATUS_WRITE_TIME: Duration = Duration::from_millis(100);
 /// How long one attempt retries transient failures.
 const RETRY_PERIOD: Duration = Duration::from_mins(1);
 
@@ -180,14 +180,14 @@ impl RecoveryAttempt<'_> {
         }
 
         let is_admission = result.recovered_from.is_none() && !self.scope.is_instructed(task);
-        let timeout = if self.phase.is_none() {
+        let probe = if self.phase.is_none() {
             self.scope.discover(&self.task.apis, is_admission).await?;
-            FIRST_READ_TIMEOUT
+            QuorumProbe::First
         } else {
-            READ_TIMEOUT
+            QuorumProbe::Repeated
         };
 
-        let mut observed = self.scope.observe(task, timeout).await;
+        let mut observed = self.scope.observe(task, probe).await;
         if is_admission && let Some(other) = &self.scope.other {
             observed.joined.rival = other.cluster.recovery_other_than(task).await?;
         }
@@ -240,7 +240,8 @@ impl RecoveryAttempt<'_> {
             }
             RecoveryStep::Compare => self.hashes = Some(self.compare_hashes(cluster).await?),
             // The reconcile loop writes the reported result to the status, where a later step reads it.
-            RecoveryStep::Record(_) | RecoveryStep::Wait(_) => return Ok(Outcome::Waiting),
+            RecoveryStep::Record(_) => return Ok(Outcome::Postponed(STATUS_WRITE_TIME)),
+            RecoveryStep::Wait(_) => return Ok(Outcome::Waiting),
             RecoveryStep::Finished => {}
         }
         Ok(Outcome::Acted)
@@ -283,11 +284,15 @@ impl RecoveryAttempt<'_> {
             found: self.scope.own.existing()?,
             serves,
         };
+        let deadline = Instant::now() + TEST_RESTORE_TIMEOUT.unsigned_abs();
         self.backup = match Box::pin(admission.test(wanted.target)).await {
             Ok(tested) if wanted.task.is_some_and(|it| tested.tasks.contains(&it)) => {
                 return Err(TaskFailure::Repeated("the backup store".to_owned()));
             }
-            Ok(tested) => Backup::Tested(tested.point, tested.warning),
+            Ok(tested) => {
+                Box::pin(admission.prepare(wanted.target, &tested, deadline)).await;
+                Backup::Tested(tested.point, tested.warning)
+            }
             Err(NotRestorable::Busy(why)) => self.backup.deferred(why),
             Err(NotRestorable::Corrupt(why)) => Backup::Corrupt(why),
             Err(NotRestorable::Unknown(why)) => Backup::Unverified(why),

@@ -1,13 +1,18 @@
-//! The checks of a restore task before it stops any member.
+//! The checks and the preparation of a restore task before it stops any member.
 
 use std::time::Duration;
 
+use druid_api::TaskResult;
+use druid_backup_core::point::Target;
+use druid_backup_core::timeline::TimelineSelector;
 use druid_operator_core::ops_task::{
     NotRestorable, SnapshotRequest, TEST_RESTORE_TIMEOUT, TaskFailure, restore_check,
 };
 use druid_sidecar_core::recovery::test_restore::{Capacity, RestoreSize, RestoreTarget, Tested};
 use druid_sidecar_core::relay::SidecarRequest;
-use serde::de::DeserializeOwned;
+use futures_util::future::join_all;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use tokio::time::Instant;
 
 use super::runner::TaskContext;
 use crate::etcds::Survivors;
@@ -56,6 +61,33 @@ impl Admission<'_> {
         Ok(tested)
     }
 
+    /// Lets the members build the tested point while the cluster still serves. A seed that has not done so restores from the
+    /// store, so a failure only prolongs the outage.
+    pub(super) async fn prepare(&self, target: RestoreTarget, tested: &Tested, deadline: Instant) {
+        // The end of a timeline moves until the cluster stops.
+        if !self.serves || target.target() == Target::Latest {
+            return;
+        }
+        let Ok(members) = self.members().await else {
+            return;
+        };
+
+        let step = "Building the restored database on the members, which still serve";
+        self.task.report(step, &TaskResult::default());
+
+        let point = RestoreTarget {
+            timeline: Some(TimelineSelector(tested.point.timeline)),
+            revision: Some(tested.point.revision),
+            time: None,
+        };
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let requests = members
+            .iter()
+            .filter(|(_, _, capacity)| capacity.fits_preparation(tested.size))
+            .map(|(pod, sidecar, _)| prepare_member(pod, sidecar, point, timeout));
+        join_all(requests).await;
+    }
+
     /// Queries the sidecar of every member that has a volume. A sidecar that responds also supports the restore order.
     async fn members(&self) -> Result<Vec<(&str, SidecarClient, Capacity)>, NotRestorable> {
         let all = self.task.sidecars_of(&self.task.attempt.sidecar).await;
@@ -86,6 +118,18 @@ impl Admission<'_> {
             .take(SnapshotRequest::Delta, DELTA_TIMEOUT)
             .await
             .map(drop)
+    }
+}
+
+async fn prepare_member(
+    pod: &str,
+    sidecar: &SidecarClient,
+    point: RestoreTarget,
+    timeout: Duration,
+) {
+    let preparation = SidecarRequest::PrepareRestore(point);
+    if let Err(why) = request::<IgnoredAny>(pod, sidecar, preparation, timeout).await {
+        tracing::warn!(pod, %why, "preparing the restore failed; the task continues");
     }
 }
 

@@ -1,9 +1,9 @@
 //! Cleans up the instructions that a finished or deleted recovery has left in member Leases, one step per reconcile.
 
-use std::time::Duration;
-
 use druid_common::clock::now;
-use druid_operator_core::ops_task::{MemberResources, Task, TaskFailure, WindUp, wind_up};
+use druid_operator_core::ops_task::{
+    MemberResources, QuorumProbe, Task, TaskFailure, WindUp, wind_up,
+};
 use druid_sidecar_core::recovery::{Instruction, Order};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
@@ -13,9 +13,6 @@ use super::Object;
 use super::api::Apis;
 use super::recovery::scope::Scope;
 use crate::request::{ApiError, with_timeout};
-
-/// The timeout of a linearizable read.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Executes one cleanup step. Returns whether the cleanup is complete.
 ///
@@ -30,7 +27,7 @@ pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bo
         return finish_cleanup(apis, object, task, &scope).await;
     }
 
-    let observed = scope.observe(&task.uid, READ_TIMEOUT).await;
+    let observed = scope.observe(&task.uid, QuorumProbe::Repeated).await;
     let observed = observed.cluster(&task.uid, &result);
     let next = wind_up(&observed, apis.claim_removal(&task.namespace).await);
     tracing::info!(name = task.name, etcd, "recovery cleanup: {next}");

@@ -14,6 +14,8 @@ use thiserror::Error;
 pub const LATEST_ROUTE: &str = "/backup/restorable";
 /// Runs a test restore to a [`RestoreTarget`]. An older sidecar would ignore the parameters on [`LATEST_ROUTE`].
 pub const POINT_ROUTE: &str = "/backup/restorable/point";
+/// Builds the data directory for a [`RestoreTarget`] with a timeline and a revision, while etcd keeps running.
+pub const PREPARE_ROUTE: &str = "/member/prepare-restore";
 /// Returns the [`Capacity`].
 pub const CAPACITY_ROUTE: &str = "/member/capacity";
 
@@ -199,7 +201,7 @@ impl RestoreTarget {
 
 impl Capacity {
     /// Returns the free space that the seed of a restore task needs, which also suffices for a recovery, a rejoining
-    /// member and a restore test. The seed restores twice in turn: its present state as a test, and then the target.
+    /// member and a restore test. The seed tests the backup of its present state, and then restores the target.
     pub fn needed(&self, size: RestoreSize) -> u64 {
         let restore = self.database.max(size.bytes).max(size.base_bytes);
         let copy = if self.replays_in_place {
@@ -236,6 +238,11 @@ impl Capacity {
             });
         }
         Ok(())
+    }
+
+    /// Returns whether the member can keep the restored database in addition to all that it needs as the seed.
+    pub fn fits_preparation(&self, size: RestoreSize) -> bool {
+        self.needed(size).saturating_add(size.bytes) <= self.free
     }
 
     /// Returns whether a member that has just replaced a database of `previous` bytes could restore it again, once etcd

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::recovery::test_restore::{CAPACITY_ROUTE, LATEST_ROUTE, POINT_ROUTE, RestoreTarget};
+use crate::recovery::test_restore::{
+    CAPACITY_ROUTE, LATEST_ROUTE, POINT_ROUTE, PREPARE_ROUTE, RestoreTarget,
+};
 
 /// The sidecar's route that runs a restore test.
 pub const RESTORE_TEST_ROUTE: &str = "/backup/verify";
@@ -45,6 +47,8 @@ pub enum SidecarRequest {
     Restorable,
     /// Runs a test restore to a chosen point.
     RestorableTo(RestoreTarget),
+    /// Builds the data directory for a chosen point.
+    PrepareRestore(RestoreTarget),
     /// The member's free space and quota.
     Capacity,
     /// Runs a test restore, and compares the result with the member.
@@ -76,6 +80,7 @@ impl SidecarRequest {
             Self::LatestSnapshots => "/snapshot/latest",
             Self::Restorable => LATEST_ROUTE,
             Self::RestorableTo(target) => return format!("{POINT_ROUTE}?{}", target.query()),
+            Self::PrepareRestore(target) => return format!("{PREPARE_ROUTE}?{}", target.query()),
             Self::Capacity => CAPACITY_ROUTE,
             Self::RestoreTest => RESTORE_TEST_ROUTE,
         };

@@ -1,11 +1,20 @@
 //! Reports the progress of an order to the operator, through the member Lease.
 
+use std::convert::Infallible;
+use std::time::Duration;
+
 use druid_sidecar_core::initialize::{LeaseInstruction, LocalData, VolumeOwner};
-use druid_sidecar_core::recovery::{InstructionAction, MemberData, OrderProgress};
+use druid_sidecar_core::recovery::{
+    Instruction, InstructionAction, MemberData, OrderProgress, OrderStage,
+};
 
 use crate::initialization::Initializer;
 use crate::mounted_config::MemberConfig;
 use crate::peer_urls::StopError;
+
+/// Each stage costs a write to the Lease and one to the task, so the delay between two stages grows.
+const FIRST_STAGE_DELAY: Duration = Duration::from_secs(1);
+const MAX_STAGE_DELAY: Duration = Duration::from_secs(10);
 
 /// A volume that cannot be read or written.
 struct DiskFault {
@@ -30,9 +39,9 @@ impl Initializer {
         match &report.progress {
             // The operator chooses between this data and the backup. After a revocation, there is nothing to choose.
             OrderProgress::Holds {
-                data: MemberData::Data { .. },
+                data: MemberData::Data { revision, .. },
             } if instruction.revokes.is_none() => {
-                report.lineage = Some(self.seed.lineage(&instruction.task).await);
+                report.lineage = Some(self.seed.lineage(&instruction.task, *revision).await);
             }
             OrderProgress::Done => {
                 if let Ok(journal) = self.seed.journal(&instruction.task).await {
@@ -43,6 +52,31 @@ impl Initializer {
         }
 
         self.leases.report(&config.name, report).await;
+    }
+
+    /// Reports the stage of the running order, until the future is dropped.
+    pub(super) async fn report_stages(
+        &self,
+        instruction: &Instruction,
+        config: &MemberConfig,
+    ) -> Infallible {
+        let mut delay = FIRST_STAGE_DELAY;
+        loop {
+            tokio::time::sleep(delay).await;
+            self.report_stage(instruction, config).await;
+            delay = MAX_STAGE_DELAY.min(delay + delay / 4);
+        }
+    }
+
+    pub(super) async fn report_stage(&self, instruction: &Instruction, config: &MemberConfig) {
+        let (activity, percent) = self.seed.meter.current_stage();
+        let stage = OrderStage {
+            activity: activity.to_owned(),
+            percent,
+        };
+        self.leases
+            .report_stage(&config.name, instruction, &stage)
+            .await;
     }
 
     /// After a failed initialization, reports a volume that cannot be read or written, with as much of its content as

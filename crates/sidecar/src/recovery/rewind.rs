@@ -25,6 +25,7 @@ use super::{Executed, restore_request};
 use crate::data::DataError;
 use crate::initialization::{InitError, Initializer, RestoreFailure};
 use crate::mounted_config::MemberConfig;
+use crate::seed::held_data::HeldData;
 use crate::seed::journal::Journal;
 use crate::seed::wal_replay::{AppliedDatabase, ReplayOn};
 use crate::seed::{final_backup, salvage};
@@ -51,10 +52,11 @@ impl Initializer {
     pub(super) async fn rewind(
         &self,
         instruction: &Instruction,
+        mut held_data: HeldData,
         config: &MemberConfig,
     ) -> Result<Executed, InitError> {
         let mut journal = self.seed.journal(&instruction.task).await?;
-        let data = self.data.member_data().await?;
+        let data = held_data.for_task(&instruction.task, &self.data).await?;
 
         // After a crash, the restored data may already be in place. It must not be backed up as the previous state, so
         // such an attempt keeps the undo point in the journal, and only repeats the restore.

@@ -9,9 +9,9 @@
 use std::convert::Infallible;
 use std::io::{self, Write as _};
 
-use druid_backup::meter::{Channel, Meter};
-use druid_backup::restore::data_dir::{ReadBackError, verify_database};
-use druid_backup::restore::upload;
+use druid_backup::meter::Meter;
+use druid_backup::restore::read_back::ReadBackError;
+use druid_backup::restore::upload::{self, LocalDatabase, UploadError};
 use druid_backup::timelines::{author, write_record};
 use druid_backup_core::CopyError;
 use druid_backup_core::auth::AuthState;
@@ -40,6 +40,7 @@ use tokio::task::JoinError;
 use super::wal_replay::AppliedDatabase;
 use super::{Seed, SeedError, stored_fingerprint};
 use crate::data::cluster_id;
+use crate::private_dir::{CreateDirError, create_private_dir};
 use crate::snapshot_error::NoSnapshot;
 use crate::verifier::Verifier;
 
@@ -52,9 +53,9 @@ pub(crate) enum FinalBackupError {
     #[error("the system clock is before 1970")]
     ClockBeforeEpoch,
     #[error(transparent)]
-    Verification(ReadBackError),
-    #[error(transparent)]
     DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Spool(#[from] CreateDirError),
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
@@ -66,7 +67,7 @@ pub(crate) enum FinalBackupError {
     #[error(transparent)]
     TestRestore(#[from] NoSnapshot),
     #[error(transparent)]
-    Upload(#[from] upload::UploadError),
+    Upload(#[from] UploadError),
     #[error(transparent)]
     Panicked(#[from] JoinError),
 }
@@ -76,7 +77,7 @@ impl FinalBackupError {
     pub(crate) fn is_corruption(&self) -> bool {
         matches!(
             self,
-            Self::Verification(ReadBackError::Corrupt(_))
+            Self::Upload(UploadError::Invalid(ReadBackError::Corrupt(_)))
                 | Self::Database(
                     CopyError::Damage(_)
                         | CopyError::NotEtcd
@@ -138,6 +139,7 @@ enum Coverage {
 struct FinalBackup<'a> {
     store: &'a Verifier,
     runtime: &'a Handle,
+    meter: &'a Meter,
     database: FileAt,
     /// The stopped cluster, as its snapshotter would describe it.
     cluster: Cluster,
@@ -169,6 +171,7 @@ impl<'a> FinalBackup<'a> {
         Ok(Self {
             store,
             runtime,
+            meter: &seed.meter,
             database,
             cluster,
         })
@@ -228,9 +231,12 @@ impl<'a> FinalBackup<'a> {
             .block_on(self.store.location.listing())?
             .on(timeline.id);
         let current_auth = AuthState::of_database(&self.database)?;
-        let restored = self
-            .store
-            .replay(self.runtime, &listing, Target::Revision(revision));
+        let restored = self.store.test_restore(
+            self.runtime,
+            &listing,
+            Target::Revision(revision),
+            self.meter,
+        );
 
         // The data is outdated, so it must not become the latest full snapshot of the timeline.
         if last_stored > revision {
@@ -261,23 +267,19 @@ impl<'a> FinalBackup<'a> {
 
     fn store_full_snapshot(&self, listing: &Listing) -> Result<Point, FinalBackupError> {
         let revision = self.cluster.revision;
-        let meter = Meter::new(Channel::Log);
-        verify_database(&self.database, revision, &meter)
-            .map_err(FinalBackupError::Verification)?;
-
         let timeline = listing.timeline();
         let latest_full = listing.tail().0.map(|full| &full.key.name);
         let now = UnixSeconds::of(clock::now()).ok_or(FinalBackupError::ClockBeforeEpoch)?;
         let created = time_of_next_full(latest_full, revision, now);
         let name = Name::full(revision, created, Codec::Gzip, false);
-        upload::store(
-            self.runtime,
-            &self.store.location,
-            timeline,
-            name,
-            &self.database,
-            &meter,
-        )?;
+
+        create_private_dir(&self.store.spool)?;
+        let database = LocalDatabase {
+            file: &self.database,
+            spool: &self.store.spool,
+        };
+        let location = &self.store.location;
+        upload::store(self.runtime, location, timeline, name, database, self.meter)?;
 
         Ok(Point {
             timeline: timeline.id,

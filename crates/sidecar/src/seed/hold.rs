@@ -29,11 +29,13 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    fn start(seed: &Arc<Seed>, task: &str) -> Self {
+    fn start(seed: &Arc<Seed>, task: &str, reached: i64) -> Self {
         let (sender, result) = watch::channel(None);
         let seed = Arc::clone(seed);
         tokio::spawn(async move {
-            let compared = seed.blocking(Seed::compare_with_store).await;
+            let compared = seed
+                .blocking(move |seed, runtime| seed.compare_with_store(runtime, reached))
+                .await;
             sender.send_replace(Some(compared.unwrap_or_else(|error| Lineage::Unknown {
                 why: error.to_string(),
             })));
@@ -63,13 +65,13 @@ impl Comparison {
 
 impl Seed {
     /// Compares the data with the store once per task, because a hold is reported every second. Each call records the
-    /// result on the volume, so a late result or a failed write is not lost.
-    pub(crate) async fn lineage(self: &Arc<Self>, task: &str) -> Lineage {
+    /// result on the volume, so a late result or a failed write is not lost. `reached` is the revision in the data report.
+    pub(crate) async fn lineage(self: &Arc<Self>, task: &str, reached: i64) -> Lineage {
         let comparison = {
             let mut known = self.comparison.lock().await;
             known.take_if(|comparison| comparison.task != task);
             known
-                .get_or_insert_with(|| Comparison::start(self, task))
+                .get_or_insert_with(|| Comparison::start(self, task, reached))
                 .clone()
         };
         let lineage = comparison.lineage().await;

@@ -70,6 +70,7 @@ fn size_or_zero(path: &Path) -> u64 {
 mod tests {
     use std::fs::File;
 
+    use druid_backup::meter::{Channel, Meter};
     use druid_common::clock;
     use druid_etcd::data_dir::DataDir;
 
@@ -80,7 +81,8 @@ mod tests {
     #[test]
     fn only_the_data_just_replaced_is_deleted_and_only_for_lack_of_space() {
         let volume = tempfile::tempdir().unwrap();
-        let seed = Seed::new(DataDir::new(&volume.path().join("data")).unwrap(), None);
+        let dir = DataDir::new(&volume.path().join("data")).unwrap();
+        let seed = Seed::new(dir, None, Arc::new(Meter::new(Channel::Hidden)));
         let keys = serde_json::json!({
             "name": "a", "initial-cluster": "a=http://localhost:2380", "initial-advertise-peer-urls": "http://localhost:2380",
         });

@@ -46,6 +46,9 @@ const COPY: &str = "wal-replay";
 const REPLAY_TIMEOUT: Duration = Duration::from_mins(4);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The isolated etcd has no peers, but waits for up to two election timeouts before it elects itself.
+const ELECTION_MILLISECONDS: u32 = 100;
+const HEARTBEAT_MILLISECONDS: u32 = 10;
 
 #[derive(Debug, Error)]
 pub(crate) enum WalReplayError {
@@ -277,6 +280,11 @@ impl WalReplay {
             );
         }
         listen_on_loopback(&mut keys, local, run.port);
+        keys.insert(
+            "heartbeat-interval".to_owned(),
+            HEARTBEAT_MILLISECONDS.into(),
+        );
+        keys.insert("election-timeout".to_owned(), ELECTION_MILLISECONDS.into());
         Ok(yaml::write(&keys))
     }
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use druid_etcd::Member;
 use druid_etcd::shutdown::IdleConnection;
+use druid_sidecar_core::fence;
 use druid_sidecar_core::hibernation::LEADER_WAIT;
+use druid_sidecar_core::marker::EtcdExit;
 use druid_sidecar_core::shutdown::{Candidate, SERVICE_REMOVAL_TIME, TRANSFER_TIMEOUT, successor};
 use druid_upgrade::etcd::links::LinkProbes;
 use futures_util::future::join_all;
@@ -51,6 +53,19 @@ impl Etcd<'_> {
     pub(super) fn stop_now(&self) {
         self.probe.set_stopping();
         self.child.signal(Signal::SIGTERM);
+    }
+
+    /// Stops a fenced etcd. Returns `None` if it had to be killed.
+    pub(super) async fn stop_or_kill(&self) -> Option<EtcdExit> {
+        self.stop_now();
+        if let Ok(end) = timeout(fence::GRACE_PERIOD, self.child.ended()).await {
+            return Some(end);
+        }
+
+        tracing::info!("killing etcd instead of waiting for its clients and peers");
+        self.child.signal(Signal::SIGKILL);
+        self.child.ended().await;
+        None
     }
 
     /// Moves the clients to the other members, and sends SIGTERM.

@@ -123,6 +123,7 @@ impl Sidecar {
             "waiting for initialization"
         );
         loop {
+            let polled_at = Instant::now();
             let next = match self.status().await {
                 Ok(status) => handshake.on(status),
                 Err(error) => {
@@ -133,7 +134,7 @@ impl Sidecar {
             };
             let pause = match next {
                 Next::Done => return,
-                Next::Wait(pause) => pause,
+                Next::Wait(pause) => pause.saturating_sub(polled_at.elapsed()),
                 Next::Again(pause) => {
                     tracing::error!(?pause, "initialization failed; see the sidecar's log");
                     pause
@@ -150,7 +151,8 @@ impl Sidecar {
     }
 
     async fn status(&self) -> Result<Status, RequestError> {
-        let answer = self.get("/initialization/status", REQUEST_TIMEOUT).await?;
+        let path = format!("/initialization/status?{}=true", handshake::WAIT_PARAMETER);
+        let answer = self.get(&path, REQUEST_TIMEOUT).await?;
         Ok(answer.text().parse()?)
     }
 

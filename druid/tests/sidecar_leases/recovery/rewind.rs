@@ -137,6 +137,57 @@ fn undo_of_a_restore_has_the_writes_that_no_snapshotter_stored() {
     assert_eq!(everything(it.member()), present);
 }
 
+/// Prepares the restore of a revision, and returns the order for it.
+fn prepare(member: &Pod, task: &str, revision: i64) -> Value {
+    let point = tested(member, revision);
+    let stored = names(member);
+
+    let timeline = point["timeline"].as_str().unwrap();
+    ask(
+        member,
+        &format!("/member/prepare-restore?timeline={timeline}&revision={revision}"),
+    );
+    assert_eq!(names(member), stored, "a preparation stores nothing");
+    assert_eq!(prepared_directories(member), 1);
+    rewind(task, &point)
+}
+
+fn prepared_directories(member: &Pod) -> usize {
+    let entries = fs::read_dir(member.data_dir().parent().unwrap()).unwrap();
+    let paths = entries.map(|entry| entry.unwrap().path());
+    paths
+        .filter(|path| path.to_string_lossy().contains(".part-"))
+        .count()
+}
+
+fn uses_of_preparations(member: &Pod) -> usize {
+    let log = member.log("server");
+    log.matches("using the prepared restore").count()
+}
+
+#[test]
+fn prepared_restore_is_used_only_for_its_own_point_and_loses_no_later_write() {
+    let mut it = Single::start("prepared", V3_5_27);
+    let (first, at_first) = (put(it.member(), "a", "1"), everything(it.member()));
+    let order = prepare(it.member(), "restore", first);
+    let (last, present) = (put(it.member(), "b", "2"), everything(it.member()));
+
+    let outcome = it.execute(&order, "done")["outcome"].clone();
+    assert_eq!(uses_of_preparations(it.member()), 1);
+    assert_eq!(everything(it.member()), at_first);
+    assert_eq!(outcome["previous"]["revision"], last);
+
+    // The undo must ignore the directory that another task has left.
+    let revision = put(it.member(), "c", "3");
+    assert!(revision > BUMP);
+    await_based(it.member());
+    prepare(it.member(), "abandoned", revision);
+    it.execute(&rewind("undo", &outcome["previous"]), "done");
+    assert_eq!(uses_of_preparations(it.member()), 1);
+    assert_eq!(everything(it.member()), present);
+    assert_eq!(prepared_directories(it.member()), 0);
+}
+
 #[test]
 fn test_restore_warns_about_dropped_users() {
     let mut pods = with_store(V3_5_27, &[]);

@@ -14,7 +14,7 @@ use druid_store::ErrorKind;
 use jiff::Timestamp;
 
 use super::sort::{Run, Sorter};
-use crate::restore::database::{Output, Replayed, RestoreError, replay_into};
+use crate::restore::database::{Output, Replayed, RestoreError, Values, replay_into};
 use crate::restore::progress::Observer;
 use crate::restore::read::{self, ReadError};
 use crate::restore::source::RestoreSource;
@@ -132,6 +132,7 @@ impl Scanner<'_> {
         };
         let output = Output {
             directory: source.spool,
+            values: Values::Required,
             open: &|| {
                 Ok(VersionSink {
                     chain,

@@ -7,7 +7,7 @@ use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::{DrainError, Sink};
 use druid_etcd_format::mvcc::{KeyValue, RowKey, bucket, compaction_mark};
 
-use crate::restore::database::{Output, Replayed, RestoreError, replay_into};
+use crate::restore::database::{Output, Replayed, RestoreError, Values, replay_into};
 use crate::restore::progress::Observer;
 use crate::restore::source::RestoreSource;
 
@@ -38,6 +38,7 @@ pub(crate) fn visit_rows<V: RowVisitor>(
     };
     let output = Output {
         directory: source.spool,
+        values: Values::Required,
         open: &open,
         finish: &|sink| Ok((0, sink)),
     };

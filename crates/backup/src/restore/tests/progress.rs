@@ -44,8 +44,8 @@ const STAGES: [&str; 9] = [
     "scanning delta snapshots",
     "writing the database",
     "applying delta snapshots",
-    "verifying the database",
     "uploading the full snapshot",
+    "verifying the database",
     "verifying the upload",
 ];
 

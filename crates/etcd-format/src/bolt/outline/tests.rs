@@ -101,6 +101,27 @@ fn long_values_take_no_space() {
 }
 
 #[test]
+fn values_are_kept_from_the_requested_revision() {
+    let file = database(&[3000; 6]);
+    let writer = OutlineWriter::new(&file).unwrap();
+    let mut writer = writer.keeping_values_from(Revision::new(6));
+    let output = writer.feed(&file);
+
+    let mut with_value = Vec::new();
+    let walked = walk(writer.finish(output.as_slice()), |row| {
+        if let Ok(record) = KeyValue::decode(row.value)
+            && record.value == [7; 3000]
+        {
+            with_value.push(record.mod_revision);
+        }
+        Ok::<(), Infallible>(())
+    });
+
+    walked.unwrap();
+    assert_eq!(with_value, [6, 7]);
+}
+
+#[test]
 fn every_flipped_byte_has_the_same_effect_on_both_walks() {
     let mut file = database(&[10, 900, 1300, 53, 54, 1300, 0]);
     let mut detected = 0;

@@ -1,7 +1,9 @@
 //! The Kubernetes resources of a member during a recovery: its pod, its PVC, and its Lease, which carries the
 //! operator's instructions and the sidecar's reports.
 
-use druid_sidecar_core::recovery::{Instruction, MemberData, Order, OrderProgress, OrderReport};
+use druid_sidecar_core::recovery::{
+    Instruction, MemberData, Order, OrderProgress, OrderReport, OrderStage,
+};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -19,6 +21,8 @@ pub struct MemberResources {
     pub instruction: Option<Instruction>,
     /// The sidecar's report in the Lease.
     pub report: Option<OrderReport>,
+    /// What the sidecar is doing for its order.
+    pub stage: Option<OrderStage>,
     /// The resource version of the Lease.
     pub version: Option<String>,
 }
@@ -58,6 +62,7 @@ impl MemberResources {
             lost: (claim_phase == Some("Lost")).then(|| "the PVC has lost its volume".to_owned()),
             instruction: Instruction::from_lease(&lease).ok().flatten(),
             report: OrderReport::from_lease(&lease),
+            stage: OrderStage::from_lease(&lease),
             version,
         }
     }
@@ -101,6 +106,19 @@ impl MemberResources {
     /// A report of an empty volume or of corrupt data counts too.
     pub(super) fn has_reported_data(&self, task: &str) -> bool {
         self.reported_data(task).is_some()
+    }
+
+    /// Returns whether any task has ordered a hold. The renewals of the Lease are then those of an etcd that is being
+    /// stopped.
+    pub fn is_ordered_to_hold(&self) -> bool {
+        let instruction = self.instruction.as_ref();
+        instruction.is_some_and(|it| it.order == Order::Hold && it.revokes.is_none())
+    }
+
+    /// Returns whether the sidecar has confirmed a hold, so that the member has no etcd to query.
+    pub fn is_on_hold(&self) -> bool {
+        let task = self.instruction.as_ref().map(|it| it.task.as_str());
+        self.is_ordered_to_hold() && task.is_some_and(|task| self.has_reported_data(task))
     }
 
     /// Returns why the sidecar cannot use its volume.

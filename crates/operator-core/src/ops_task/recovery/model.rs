@@ -50,6 +50,29 @@ pub(super) fn restorable_to(revision: i64) -> Backup {
     }
 }
 
+/// Returns the status of a member that leads.
+pub(super) fn member_status(revision: i64) -> Status {
+    Status {
+        id: MemberId(1),
+        version: Version::new(3, 5, 27),
+        cluster_version: Some(Minor::new(3, 5)),
+        leader: MemberId(1),
+        term: 1,
+        raft_index: 1,
+        raft_applied_index: 1,
+        active_peers: None,
+        revision,
+        db_size: 1,
+        db_size_in_use: 1,
+        quota: None,
+        storage_version: None,
+        downgrade: None,
+        learner: false,
+        ready: Ok(()),
+        errors: Vec::new(),
+    }
+}
+
 fn data(term: u64, index: u64, revision: i64) -> MemberData {
     MemberData::Data {
         cluster: "c".to_owned(),
@@ -85,6 +108,7 @@ impl ModelState {
     fn of(holds: &[MemberData], backup: Backup) -> Self {
         let name = |at: usize| MemberName(format!("m-{at}"));
         let objects = |at: usize| MemberResources {
+            stage: None,
             pod: Some(held(&format!("pod-{at}"), true)),
             claim: Some(held(&format!("claim-{at}"), false)),
             lost: None,
@@ -126,25 +150,7 @@ impl ModelState {
             if !self.cluster.contains(name) {
                 return Answer::Silent("it does not run".to_owned());
             }
-            Answer::Status(Status {
-                id: MemberId(1),
-                version: Version::new(3, 5, 27),
-                cluster_version: Some(Minor::new(3, 5)),
-                leader: MemberId(1),
-                term: 1,
-                raft_index: 1,
-                raft_applied_index: 1,
-                active_peers: None,
-                revision: self.revision,
-                db_size: 1,
-                db_size_in_use: 1,
-                quota: None,
-                storage_version: None,
-                downgrade: None,
-                learner: false,
-                ready: Ok(()),
-                errors: Vec::new(),
-            })
+            Answer::Status(member_status(self.revision))
         };
         let listed = |name: &MemberName| Listed {
             id: MemberId(1),
@@ -1224,8 +1230,12 @@ fn member_resources_are_parsed_from_objects() {
     let report = instruction.report(OrderProgress::Done);
     let told = Instruction::patch(Some(&instruction), None);
     let mut lease = report.patch(&told).unwrap();
-    lease["metadata"]["annotations"][druid_sidecar_core::recovery::INSTRUCTION] =
-        instruction.to_text().into();
+    let annotations = lease["metadata"]["annotations"].as_object_mut().unwrap();
+    annotations.retain(|_, value| !value.is_null());
+    annotations.insert(
+        druid_sidecar_core::recovery::INSTRUCTION.to_owned(),
+        instruction.to_text().into(),
+    );
     let lease: Lease = serde_json::from_value(lease).unwrap();
     let objects = MemberResources::from_objects(None, None, Some(&lease));
     assert_eq!(

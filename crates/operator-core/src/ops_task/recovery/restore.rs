@@ -3,9 +3,9 @@
 //! Admission resolves the target to a point and records it, so that every retry restores the same state. Clients write
 //! until the members stop, so only the seed can complete the backup that an undo needs ([`Order::Rewind`]).
 //!
-//! Admission also takes a delta snapshot and test-restores the target. A failed restore leaves the seed's data
-//! unchanged, and can be revoked. A member whose data was current at the hold records that on its volume, so it
-//! restarts despite the snapshots that the seed has stored since.
+//! Admission also takes a delta snapshot, test-restores the target, and lets the members build it while they still serve. A
+//! failed restore leaves the seed's data unchanged, and can be revoked. A member whose data was current at the hold records
+//! that on its volume, so it restarts despite the snapshots that the seed has stored since.
 
 use std::collections::BTreeSet;
 

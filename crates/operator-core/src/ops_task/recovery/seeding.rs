@@ -32,7 +32,11 @@ impl Recovery {
 
         let Some(OrderProgress::Failed { why }) = seed.resources.progress(inputs.cluster.task)
         else {
-            return wait(self.seed_timeout(), format!("{} to serve", seed.name));
+            let awaited = match &seed.resources.stage {
+                Some(stage) => format!("{} to serve: {stage}", seed.name),
+                None => format!("{} to serve", seed.name),
+            };
+            return wait(self.seed_timeout(), awaited);
         };
 
         let awaited = format!("{}, which cannot start yet: {why}", seed.name);

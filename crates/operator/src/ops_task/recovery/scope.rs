@@ -1,7 +1,6 @@
 //! Access to all members of a cluster under recovery: those of the task's Etcd, and those of an Etcd joined with it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use druid_api::{Etcd, TaskResult};
 use druid_etcd::transport::{Probe, call};
@@ -9,7 +8,7 @@ use druid_etcd::{Error, Kind};
 use druid_etcd_format::call::Call;
 use druid_operator_core::etcds::join::are_linked;
 use druid_operator_core::ops_task::{
-    Deletion, EtcdMembers, Joined, MemberResources, RecoveryCluster, Side, TaskFailure,
+    Deletion, EtcdMembers, Joined, MemberResources, QuorumProbe, RecoveryCluster, Side, TaskFailure,
 };
 use druid_sidecar_core::recovery::Instruction;
 use druid_upgrade::etcd::cluster::{Answered, ClusterState};
@@ -135,14 +134,15 @@ impl Scope {
             .any(|member| member.instruction_of(task).is_some())
     }
 
-    /// Completes the last read with a linearizable read on each member.
+    /// Completes the last read with a linearizable read on the members that `probe` includes.
     pub(in crate::ops_task) async fn observe(
         &mut self,
         task: &str,
-        timeout: Duration,
+        probe: QuorumProbe,
     ) -> ScopeObservation {
-        let mut reads = vec![self.own.serving(timeout)];
-        reads.extend(self.other.as_mut().map(|other| other.serving(timeout)));
+        let etcd = self.merged_cluster_state();
+        let mut reads = vec![self.own.serving(probe, &etcd)];
+        reads.extend(self.other.as_mut().map(|other| other.serving(probe, &etcd)));
         let serving = join_all(reads).await.into_iter().flatten().collect();
 
         let other_members = self.other.as_ref().and_then(EtcdHandle::members);
@@ -155,7 +155,7 @@ impl Scope {
 
         ScopeObservation {
             resources,
-            etcd: self.merged_cluster_state(),
+            etcd,
             serving,
             joined,
         }
@@ -270,14 +270,17 @@ impl EtcdHandle {
     }
 
     /// Returns the members that serve a linearizable read, with the revision of each read.
-    async fn serving(&mut self, timeout: Duration) -> Vec<(MemberName, i64)> {
+    async fn serving(&mut self, probe: QuorumProbe, etcd: &ClusterState) -> Vec<(MemberName, i64)> {
         let Some(found) = &mut self.found else {
             return Vec::new();
         };
 
         let mut reads = Vec::new();
         for (name, client) in &found.members {
-            reads.push(async move { (name.clone(), call(client, Call::ReadProbe, timeout).await) });
+            if probe.includes(etcd, name, client.relay.is_some()) {
+                let read = call(client, Call::ReadProbe, probe.timeout());
+                reads.push(async move { (name.clone(), read.await) });
+            }
         }
         let reads: Vec<(MemberName, Result<Probe, Error>)> = join_all(reads).await;
 

@@ -30,6 +30,7 @@ fn holding(members: &Volumes, joined: &Joined, stores: [Option<i64>; 2]) -> Mode
             },
         );
         let resources = MemberResources {
+            stage: None,
             instruction: Some(hold),
             report: Some(report),
             ..MemberResources::from_objects(None, None, None)

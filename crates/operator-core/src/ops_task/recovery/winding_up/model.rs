@@ -109,6 +109,7 @@ impl ModelState {
 
     fn resources(&self) -> BTreeMap<MemberName, MemberResources> {
         let objects = |member: &Member| MemberResources {
+            stage: None,
             pod: Some(RemovableObject {
                 name: "pod".to_owned(),
                 uid: format!("pod-{}", member.pod),
