@@ -32,7 +32,8 @@ use thiserror::Error;
 pub use commit::{Commit, retain};
 pub use outline::{Outline, OutlineWriter};
 pub use read::{
-    PastEnd, ReadAt, Reader, Row, WalkError, is_unmodified_copy, last_transaction, length, walk,
+    LastCommit, PastEnd, ReadAt, Reader, Row, WalkError, is_unmodified_copy, last_commit, length,
+    walk,
 };
 pub use search::{RowSearch, WantedRow};
 pub use write::{DrainError, Finish, PageSize, Sink, StreamingWriter, WriteError, Writer};

@@ -38,6 +38,60 @@ pub struct Versions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Process(u64);
 
+impl Process {
+    fn of(metrics: &[u8]) -> Option<Self> {
+        let start_time = gauge(metrics, "process_start_time_seconds")?;
+        Some(Self(start_time.to_bits()))
+    }
+}
+
+/// How many calls of some gRPC methods an etcd process has served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Calls {
+    process: Option<Process>,
+    started: u64,
+    ended: u64,
+    /// The ended calls that were neither canceled nor failed.
+    completed: u64,
+}
+
+impl Calls {
+    fn of(metrics: &[u8], methods: &[&str]) -> Self {
+        let text = String::from_utf8_lossy(metrics);
+        let is_of_method = |line: &str| {
+            let has_method = |method| line.contains(&format!("grpc_method=\"{method}"));
+            methods.iter().any(has_method)
+        };
+        let count = |name: &str, label: &str| {
+            text.lines()
+                .filter(|line| line.starts_with(name) && line.contains(label) && is_of_method(line))
+                .filter_map(|line| line.rsplit(' ').next()?.parse().ok())
+                .map(whole_number)
+                .sum()
+        };
+
+        Self {
+            process: Process::of(metrics),
+            started: count("grpc_server_started_total", ""),
+            ended: count("grpc_server_handled_total", ""),
+            completed: count("grpc_server_handled_total", "grpc_code=\"OK\""),
+        }
+    }
+
+    fn is_any_open(self) -> bool {
+        self.started > self.ended
+    }
+
+    /// Returns whether a call that began after `before` must still be open, given that its caller has seen no error. The
+    /// counters do not tell the calls apart, so any call that has completed since could be that one.
+    pub(super) fn show_open_call_since(self, before: Self) -> bool {
+        self.process == before.process
+            && self.started > before.started
+            && self.completed == before.completed
+            && self.is_any_open()
+    }
+}
+
 #[derive(Deserialize)]
 struct VersionBody {
     etcdserver: String,
@@ -158,8 +212,7 @@ impl Http {
     /// Returns `None` if the metrics are unavailable.
     pub(super) async fn process(&self, deadline: Duration) -> Option<Process> {
         let body = self.metrics(deadline).await.ok()?;
-        let start_time = gauge(&body, "process_start_time_seconds")?;
-        Some(Process(start_time.to_bits()))
+        Process::of(&body)
     }
 
     /// Returns the auth revision, or `None` if the metric is missing.
@@ -186,20 +239,13 @@ impl Http {
         methods: &[&str],
         deadline: Duration,
     ) -> Result<bool, Error> {
-        let (_, body) = self.get("GET /metrics", "/metrics", deadline).await?;
-        let text = String::from_utf8_lossy(&body);
-        let count = |name: &str| -> f64 {
-            let series = text.lines().filter(|it| {
-                it.starts_with(name)
-                    && methods
-                        .iter()
-                        .any(|method| it.contains(&format!("grpc_method=\"{method}")))
-            });
-            series
-                .filter_map(|it| it.rsplit(' ').next()?.parse::<f64>().ok())
-                .sum()
-        };
-        Ok(count("grpc_server_started_total") > count("grpc_server_handled_total"))
+        Ok(self.calls(methods, deadline).await?.is_any_open())
+    }
+
+    /// Counts the calls of the gRPC methods with one of these prefixes.
+    pub(super) async fn calls(&self, methods: &[&str], deadline: Duration) -> Result<Calls, Error> {
+        let body = self.metrics(deadline).await?;
+        Ok(Calls::of(&body, methods))
     }
 
     async fn ok(
@@ -299,18 +345,48 @@ fn gauge(body: &[u8], name: &str) -> Option<f64> {
 }
 
 fn metric(body: &[u8], name: &str) -> Option<u64> {
-    let value = gauge(body, name)?;
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "a float saturates, and neither sizes nor counts need more than 53 bits"
-    )]
-    Some(value as u64)
+    gauge(body, name).map(whole_number)
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "a float saturates, and neither sizes nor counts need more than 53 bits"
+)]
+fn whole_number(value: f64) -> u64 {
+    value as u64
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn snapshot_calls(start_time: u64, started: u64, canceled: u64, completed: u64) -> Calls {
+        let metrics = format!(
+            "process_start_time_seconds {start_time}
+grpc_server_started_total{{grpc_method=\"Range\"}} 1.5e+06
+grpc_server_started_total{{grpc_method=\"Snapshot\"}} {started}
+grpc_server_handled_total{{grpc_code=\"Canceled\",grpc_method=\"Snapshot\"}} {canceled}
+grpc_server_handled_total{{grpc_code=\"OK\",grpc_method=\"Snapshot\"}} {completed}
+"
+        );
+        Calls::of(metrics.as_bytes(), &["Snapshot"])
+    }
+
+    #[test]
+    fn call_is_open_only_if_it_was_counted_and_cannot_have_completed() {
+        let before = snapshot_calls(100, 3, 1, 1);
+        for (case, now, is_open) in [
+            ("open", snapshot_calls(100, 4, 1, 1), true),
+            ("another was canceled", snapshot_calls(100, 4, 2, 1), true),
+            ("not counted", before, false),
+            ("one has completed", snapshot_calls(100, 4, 1, 2), false),
+            ("all have ended", snapshot_calls(100, 4, 3, 1), false),
+            ("another process", snapshot_calls(200, 4, 1, 1), false),
+        ] {
+            assert_eq!(now.show_open_call_since(before), is_open, "{case}");
+        }
+    }
 
     #[test]
     fn compaction_wait_ends_on_completion_or_member_restart() {

@@ -882,8 +882,8 @@ fn lazy_channel(
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .initial_stream_window_size(window_bytes)
-        // A slow upload and a hash can each fill the window of a snapshot stream.
-        .initial_connection_window_size(3 * window_bytes)
+        // A full snapshot, a hash and two reads of the origin can each fill the window of a paused snapshot stream.
+        .initial_connection_window_size(5 * window_bytes)
         .http2_keep_alive_interval(KEEP_ALIVE);
     if let (true, Some(tls)) = (endpoint.is_tls(), tls) {
         let config = tls.grpc.clone().timeout(CONNECT_TIMEOUT);

@@ -55,8 +55,13 @@ pub enum LiveReadError {
     TooSmall,
     #[error("{}: {reason}", path.display())]
     OtherFile { path: PathBuf, reason: OtherFile },
-    #[error("etcd has ended the snapshot stream early, as it does behind a proxy")]
-    EndedEarly,
+    #[error("cannot read the metrics that show whether the snapshot stream is open: {0}")]
+    NoMetrics(Error),
+    #[error(
+        "etcd's metrics do not show that the snapshot stream is open; a proxy may have buffered it, or another snapshot \
+         has ended"
+    )]
+    MayHaveEnded,
     #[error("the snapshot stream is incomplete: {0}")]
     Stream(#[from] SnapshotDamage),
     #[error(transparent)]

@@ -601,10 +601,10 @@ impl Driver {
                 Err(error) => return Completion::Full(Err(error.into()), None, began.elapsed()),
             };
             let request = full::Request {
+                data_dir,
                 is_final,
                 skip_at_revision,
                 missing_revision,
-                data_dir,
                 ..request
             };
             let pass_on = async {

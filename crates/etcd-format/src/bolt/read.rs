@@ -79,9 +79,22 @@ pub fn length(head: &[u8]) -> Result<u64, BoltDamage> {
     Ok(Meta::of_head(head)?.length())
 }
 
-/// Returns the ID of the last committed transaction, from the same leading bytes as [`length`].
-pub fn last_transaction(head: &[u8]) -> Result<u64, BoltDamage> {
-    Ok(Meta::of_head(head)?.txid)
+/// What a meta page records about a transaction. The ID alone is ambiguous, because every new file counts from 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastCommit {
+    pub id: u64,
+    pub root_page: u64,
+    pub pages: u64,
+}
+
+/// Returns the last committed transaction, from the same leading bytes as [`length`].
+pub fn last_commit(head: &[u8]) -> Result<LastCommit, BoltDamage> {
+    let meta = Meta::of_head(head)?;
+    Ok(LastCommit {
+        id: meta.txid,
+        root_page: meta.root,
+        pages: meta.pages,
+    })
 }
 
 /// Returns the page size, from the same leading bytes as [`length`].

@@ -133,6 +133,28 @@ async fn copy_equals_the_stream_of_later_versions() {
     copy_is_the_snapshot_of_its_transaction(Release::V3_7_2).await;
 }
 
+/// To the metrics, the other stream looks like a paused one that a proxy has buffered to its end.
+#[tokio::test]
+#[ignore = "long: waits for real etcd"]
+async fn copy_fails_if_the_completed_stream_could_be_its_own() {
+    let cluster = Cluster::start(&[Release::V3_5_27]);
+    let node = &cluster.nodes[0];
+    let etcd = fill(node).await;
+
+    let snapshot = from_file(&etcd, node).await;
+    let other = etcd.full_snapshot(None, D).await.unwrap();
+    read_to_end(other).await.unwrap();
+
+    let result = read_to_end(snapshot).await.map(drop);
+    assert!(
+        matches!(
+            result,
+            Err(FullSnapshotError::File(LiveReadError::MayHaveEnded))
+        ),
+        "{result:?}"
+    );
+}
+
 /// Also checks that the snapshot falls back to the stream.
 async fn doubt_about(dir: &DataDir, etcd: &Client) -> LiveReadError {
     let snapshot = etcd.full_snapshot(Some(dir), D).await.unwrap();

@@ -6,15 +6,17 @@
 //! | Check | Excludes |
 //! |---|---|
 //! | The WAL beside the file has the member's IDs. | Another member, whose file may have had the same commits |
-//! | The file has committed the transaction at the same time as the member. | A copy, and a file that etcd has replaced |
+//! | The file still has its name after the transaction has begun. | A file that a defragmentation has replaced |
+//! | The file has committed the transaction at the same time as the member. | A copy, and a database from the leader that the member has not opened yet |
 //! | The member has the file's last change. | A twin cluster: etcd derives its IDs from settings that many share |
 
 use std::convert::Infallible;
+use std::fs::Metadata;
 use std::io;
-use std::ops::RangeInclusive;
+use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
-use druid_etcd_format::bolt::{self, Reader, Row, WalkError};
+use druid_etcd_format::bolt::{LastCommit, Reader, Row, WalkError};
 use druid_etcd_format::data_dir::ClusterId;
 use druid_etcd_format::mvcc::{KeyValue, RowKey, bucket};
 use druid_upgrade::etcd::member::MemberId;
@@ -28,6 +30,8 @@ use crate::{Client, Keys, MemberStatus, RangeOptions};
 pub enum OtherFile {
     #[error("member/wal is missing, or does not belong to member {0}")]
     Owner(MemberId),
+    #[error("the member has replaced this file")]
+    Replaced,
     #[error("the member does not write to this file")]
     Transaction,
     #[error("the member does not confirm the last change in this file")]
@@ -46,14 +50,26 @@ pub(super) fn require_owner(
     }
 }
 
-/// `in_file` ranges from the file's last transaction before the stream was requested to that after `head` has arrived.
+/// `named` is the file that has the database's name now.
+pub(super) fn require_same_file(opened: &Metadata, named: &Metadata) -> Result<(), OtherFile> {
+    if (opened.dev(), opened.ino()) == (named.dev(), named.ino()) {
+        Ok(())
+    } else {
+        Err(OtherFile::Replaced)
+    }
+}
+
+/// `before` and `after` are the file's last commits before the stream was requested, and after it has begun.
 pub(super) fn require_transaction(
-    head: &[u8],
-    in_file: RangeInclusive<u64>,
+    streamed: LastCommit,
+    before: LastCommit,
+    after: LastCommit,
 ) -> Result<(), OtherFile> {
-    match bolt::last_transaction(head) {
-        Ok(streamed) if in_file.contains(&streamed) => Ok(()),
-        Ok(_) | Err(_) => Err(OtherFile::Transaction),
+    let is_between = before.id < streamed.id && streamed.id < after.id;
+    if streamed == before || streamed == after || is_between {
+        Ok(())
+    } else {
+        Err(OtherFile::Transaction)
     }
 }
 
@@ -113,5 +129,48 @@ impl LastChange {
             (None, None) => true,
             (Some(_), None) | (None, Some(_)) => false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, File};
+
+    use super::*;
+
+    fn commit(id: u64) -> LastCommit {
+        LastCommit {
+            id,
+            root_page: 100 + id,
+            pages: 500,
+        }
+    }
+
+    #[test]
+    fn streamed_transaction_is_one_that_the_file_has_committed_meanwhile() {
+        let is_accepted = |streamed| require_transaction(streamed, commit(5), commit(7)).is_ok();
+        assert_eq!(
+            [4, 5, 6, 7, 8].map(commit).map(is_accepted),
+            [false, true, true, true, false]
+        );
+
+        let of_another_file = LastCommit {
+            root_page: 3,
+            ..commit(5)
+        };
+        assert!(!is_accepted(of_another_file));
+    }
+
+    #[test]
+    fn file_that_was_replaced_is_not_the_database() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, new) = (dir.path().join("db"), dir.path().join("db.tmp"));
+        let opened = File::create(&path).unwrap();
+        let check = || require_same_file(&opened.metadata().unwrap(), &path.metadata().unwrap());
+        assert_eq!(check(), Ok(()));
+
+        File::create(&new).unwrap();
+        fs::rename(new, &path).unwrap();
+        assert_eq!(check(), Err(OtherFile::Replaced));
     }
 }

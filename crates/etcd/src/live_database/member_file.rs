@@ -9,7 +9,6 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,22 +16,23 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use druid_common::files::read_at::FileAt;
-use druid_etcd_format::bolt;
+use druid_etcd_format::bolt::{self, LastCommit};
 use druid_etcd_format::snapshot_file::Extent;
 use tokio::task::spawn_blocking;
 
 use super::identity::{self, LastChange, OtherFile};
 use super::{FileError, FileView, LiveReadError, MIN_PAUSED_BYTES, Transaction};
 use crate::data_dir::DataDir;
+use crate::http::Calls;
 use crate::{Client, MemberStatus};
 
 const CHUNK_BYTES: u64 = 256 << 10;
-/// Only a proxy makes the metrics necessary, so they get little time.
-const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct MemberFile {
     client: Client,
     transaction: Transaction,
+    /// The member's snapshot streams before the transaction.
+    streams_before: Calls,
     path: PathBuf,
     file: Arc<File>,
     /// The offset of the next chunk.
@@ -56,11 +56,15 @@ impl MemberFile {
 
         let path = dir.database();
         let file = open_own_database(dir, &status).await?;
+        let streams_before = snapshot_streams(client, deadline).await?;
 
-        let committed_before = last_transaction(&file, &path).await?;
+        let committed_before = last_commit(&file, &path).await?;
         let transaction = Transaction::begin(client, deadline).await?;
-        let committed_after = last_transaction(&file, &path).await?;
-        identity::require_transaction(&transaction.head, committed_before..=committed_after)
+        let committed_after = last_commit(&file, &path).await?;
+
+        require_not_replaced(&file, &path).await?;
+        let streamed = bolt::last_commit(&transaction.head).map_err(LiveReadError::at(&path))?;
+        identity::require_transaction(streamed, committed_before, committed_after)
             .map_err(other_file(&path))?;
 
         // A defragmentation may have ended since the status.
@@ -72,6 +76,7 @@ impl MemberFile {
         let file = Self {
             client: client.clone(),
             transaction,
+            streams_before,
             path,
             file,
             position: 0,
@@ -79,6 +84,9 @@ impl MemberFile {
             returned: VecDeque::new(),
         };
         file.require_last_change().await?;
+
+        // etcd 3.6.0 to 3.6.5 count the calls of only one client URL. The copy would then fail at its end.
+        file.require_open_stream().await?;
         Ok(file)
     }
 
@@ -124,15 +132,18 @@ impl MemberFile {
         dropped.map(BytesMut::from).unwrap_or_default()
     }
 
-    /// A proxy can have buffered the rest of a stream that etcd has ended, which only etcd's metrics show.
     pub(crate) async fn require_open_transaction(&mut self) -> Result<(), LiveReadError> {
         self.transaction.require_still_open().await?;
+        self.require_open_stream().await
+    }
 
-        let is_streaming = self.client.http.is_serving(&["Snapshot"], METRICS_TIMEOUT);
-        match is_streaming.await {
-            Ok(false) => Err(LiveReadError::EndedEarly),
-            // A member may serve HTTP on another port only.
-            Ok(true) | Err(_) => Ok(()),
+    /// A proxy can have buffered the rest of a stream that etcd has ended, which only etcd's metrics show.
+    async fn require_open_stream(&self) -> Result<(), LiveReadError> {
+        let streams = snapshot_streams(&self.client, self.transaction.deadline).await?;
+        if streams.show_open_call_since(self.streams_before) {
+            Ok(())
+        } else {
+            Err(LiveReadError::MayHaveEnded)
         }
     }
 
@@ -199,13 +210,27 @@ async fn open_own_database(
     Ok(Arc::new(file))
 }
 
+async fn snapshot_streams(client: &Client, deadline: Duration) -> Result<Calls, LiveReadError> {
+    let streams = client.http.calls(&["Snapshot"], deadline).await;
+    streams.map_err(LiveReadError::NoMetrics)
+}
+
+/// A defragmentation cannot replace the file during a transaction, but it can just before.
+async fn require_not_replaced(file: &Arc<File>, path: &Path) -> Result<(), LiveReadError> {
+    let (file, name) = (Arc::clone(file), path.to_owned());
+    let both = move || Ok((file.metadata()?, name.metadata()?));
+
+    let (opened, named) = on_file(path, both).await?;
+    identity::require_same_file(&opened, &named).map_err(other_file(path))
+}
+
 /// A meta page that etcd is writing has an invalid checksum, so the other one counts.
-async fn last_transaction(file: &Arc<File>, path: &Path) -> Result<u64, LiveReadError> {
+async fn last_commit(file: &Arc<File>, path: &Path) -> Result<LastCommit, LiveReadError> {
     let file = Arc::clone(file);
     on_file(path, move || {
         let mut head = vec![0; Extent::HEAD];
         file.read_exact_at(&mut head, 0)?;
-        Ok(bolt::last_transaction(&head).map_err(io::Error::other)?)
+        Ok(bolt::last_commit(&head)?)
     })
     .await
 }

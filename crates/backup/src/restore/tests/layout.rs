@@ -62,19 +62,22 @@ fn origin_precedes_the_history_even_if_no_row_changes() {
 #[test]
 fn origin_is_read_from_the_stream_and_from_the_file_after_a_defragmentation() {
     let fixture = Fixture::new();
-    fixture.full(&dense_history(2000), 2000, 100);
+    fixture.full(&dense_history(2500), 2500, 100);
     let mut restored = None;
     let member = Member::start(&fixture, Release::V3_5_27, |identity, dir| {
         let origin = restore_latest(&fixture, identity, dir).origin.unwrap();
-        restored = Some((origin, dir.database()));
+        restored = Some((origin, dir.clone()));
     });
-    let (origin, path) = restored.unwrap();
+    let (origin, dir) = restored.unwrap();
 
     fixture.runtime.block_on(async {
         member.etcd.defragment(D).await.unwrap();
-        let with_file = member.etcd.clone().with_database(path);
-        for etcd in [&with_file, &member.etcd] {
-            assert_eq!(etcd.origin(None, D).await.unwrap(), Some(origin));
+        let snapshot = member.etcd.full_snapshot(Some(&dir), D).await.unwrap();
+        assert!(snapshot.is_from_file(), "the file must be usable");
+        drop(snapshot);
+
+        for dir in [Some(&dir), None] {
+            assert_eq!(member.etcd.origin(dir, D).await.unwrap(), Some(origin));
         }
     });
 }
