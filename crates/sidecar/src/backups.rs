@@ -1,5 +1,7 @@
 //! The backup store operations of an initialization: list, compare histories, and restore.
 
+use std::sync::Arc;
+
 use druid_backup::restore::fingerprint::fingerprint_at;
 use druid_backup::restore::fork::ForkLimits;
 use druid_backup::restore::progress::Unobserved;
@@ -101,8 +103,8 @@ impl StoreBackups {
         .await
     }
 
-    /// Builds the data directory for a later [`Self::stage_restore`], while etcd may run. If the caller is canceled, the
-    /// work continues and keeps its permit.
+    /// Builds the data directory for a later [`Self::stage_restore`], while etcd may run. Dropping the future stops the
+    /// work, which frees the permit for the test restore of the next attempt.
     pub(crate) async fn prepare_restore(
         &self,
         member: RestoredMember,
@@ -111,12 +113,14 @@ impl StoreBackups {
     ) -> Result<(), BackupsError> {
         let listing = self.listing_for(request).await?;
 
+        let waiting = Arc::new(());
+        let caller = Arc::downgrade(&waiting);
         let Self {
             location, restorer, ..
         } = self.clone();
         blocking(move || {
             let _permit = permit;
-            Ok(restorer.prepare(&location, &listing, member, request)?)
+            Ok(restorer.prepare(&location, &listing, member, request, caller)?)
         })
         .await
     }

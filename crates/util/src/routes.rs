@@ -172,13 +172,14 @@ mod tests {
         denied.map(|route| route.path).collect()
     }
 
-    const WORK: [&str; 6] = [
+    const WORK: [&str; 7] = [
         "/snapshot/full",
         "/snapshot/delta",
         "/snapshot/verify",
         "/member/hash",
         "/backup/verify",
         "/backup/restorable/point",
+        "/member/prepare-restore",
     ];
     const PLAN: [&str; 1] = ["/backup/restorable"];
     const LIFECYCLE: [&str; 5] = [

@@ -141,7 +141,7 @@ impl DataDir {
     pub(crate) fn remove_leftovers(&self) -> Result<Vec<PathBuf>, DataDirError> {
         let mut removed = Vec::new();
         for path in self.parts()? {
-            if let Some(mut part) = self.lock_abandoned(path)? {
+            if let Some((mut part, _)) = self.lock_abandoned(path)? {
                 fs::remove_dir_all(&part.path).map_err(DataDirError::io(&part.path))?;
                 part.keep();
                 removed.push(part.path.clone());
@@ -158,23 +158,28 @@ impl DataDir {
         Ok(parts.map(|(path, _)| path).collect())
     }
 
-    /// Takes over the directory of a build. Returns `None` if the build is active, or its directory is gone.
-    pub(super) fn lock_abandoned(&self, path: PathBuf) -> Result<Option<Part>, DataDirError> {
+    /// Takes over the directory of a build, and its description if it was prepared. Returns `None` if the build is active,
+    /// or its directory is gone.
+    pub(super) fn lock_abandoned(&self, path: PathBuf) -> Result<Option<Abandoned>, DataDirError> {
         let directory = match File::open(&path) {
             Ok(directory) => directory,
             Err(error) if is_absent(&error) => return Ok(None),
             Err(error) => return Err(DataDirError::io(&path)(error)),
         };
 
-        match Flock::lock(directory, FlockArg::LockExclusiveNonblock) {
-            Ok(held) => Ok(Some(Part {
-                dir: self.clone(),
-                path,
-                held: Some(held),
-            })),
-            Err((_, Errno::EWOULDBLOCK)) => Ok(None),
-            Err((_, errno)) => Err(DataDirError::errno(&path, errno)),
-        }
+        let held = match Flock::lock(directory, FlockArg::LockExclusiveNonblock) {
+            Ok(held) => held,
+            Err((_, Errno::EWOULDBLOCK)) => return Ok(None),
+            Err((_, errno)) => return Err(DataDirError::errno(&path, errno)),
+        };
+
+        let description = take_description(&path)?;
+        let part = Part {
+            dir: self.clone(),
+            path,
+            held: Some(held),
+        };
+        Ok(Some((part, description)))
     }
 
     /// Returns the sibling directories whose names start with this directory's name, each with its suffix.
@@ -204,6 +209,26 @@ impl DataDir {
 }
 
 pub(super) const PART: &str = ".part-";
+
+/// The file that marks a build as [prepared](super::prepared).
+pub(super) const DESCRIPTION: &str = "prepared";
+
+/// An abandoned build, and its former description.
+type Abandoned = (Part, Option<Vec<u8>>);
+
+/// Removes the description durably, so that a directory whose deletion is interrupted never counts as complete.
+fn take_description(directory: &Path) -> Result<Option<Vec<u8>>, DataDirError> {
+    let file = directory.join(DESCRIPTION);
+    let description = match fs::read(&file) {
+        Ok(description) => description,
+        Err(error) if is_absent(&error) => return Ok(None),
+        Err(error) => return Err(DataDirError::io(&file)(error)),
+    };
+
+    fs::remove_file(&file).map_err(DataDirError::io(&file))?;
+    sync_dir(directory)?;
+    Ok(Some(description))
+}
 
 fn is_part(ending: &str) -> bool {
     let digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');

@@ -9,10 +9,9 @@ use std::path::PathBuf;
 
 use jiff::Timestamp;
 
-use super::build::StagedDataDir;
-use super::{DataDir, DataDirError, is_absent, sync_dir};
-
-const DESCRIPTION: &str = "prepared";
+use super::build::{DESCRIPTION, StagedDataDir};
+use super::old_data::disk_usage;
+use super::{DataDir, DataDirError};
 
 impl StagedDataDir {
     /// Leaves the directory for [`DataDir::take_prepared`]. A build with a separate WAL is dropped instead.
@@ -29,21 +28,9 @@ impl DataDir {
     /// Returns a prepared directory and its description. Dropping the directory deletes it.
     pub fn take_prepared(&self) -> Result<Option<(StagedDataDir, Vec<u8>)>, DataDirError> {
         for path in self.prepared()? {
-            let Some(part) = self.lock_abandoned(path)? else {
-                continue;
-            };
-
-            let file = part.path.join(DESCRIPTION);
-            let description = match fs::read(&file) {
-                Ok(description) => description,
-                // Another thread has deleted the directory since it was listed.
-                Err(error) if is_absent(&error) => continue,
-                Err(error) => return Err(DataDirError::io(&file)(error)),
-            };
-            fs::remove_file(&file).map_err(DataDirError::io(&file))?;
-            sync_dir(&part.path)?;
-
-            return Ok(Some((StagedDataDir { part, wal: None }, description)));
+            if let Some((part, Some(description))) = self.lock_abandoned(path)? {
+                return Ok(Some((StagedDataDir { part, wal: None }, description)));
+            }
         }
         Ok(None)
     }
@@ -59,6 +46,11 @@ impl DataDir {
             }
         }
         Ok(())
+    }
+
+    /// Returns the disk space that the next build frees by removing prepared directories.
+    pub fn prepared_bytes(&self) -> Result<u64, DataDirError> {
+        Ok(self.prepared()?.iter().map(|path| disk_usage(path)).sum())
     }
 
     fn prepared(&self) -> Result<Vec<PathBuf>, DataDirError> {
@@ -101,6 +93,19 @@ mod tests {
         staged.swap_in(Timestamp::UNIX_EPOCH).unwrap();
         assert_eq!(fs::read(dir.database()).unwrap(), b"data");
         assert!(!dir.file(DESCRIPTION).exists());
+    }
+
+    #[test]
+    fn directory_whose_deletion_was_interrupted_is_not_prepared() {
+        let (_volume, dir) = prepared_volume();
+        assert!(dir.prepared_bytes().unwrap() > 0);
+
+        let path = dir.parts().unwrap().remove(0);
+        let (mut part, _) = dir.lock_abandoned(path).unwrap().unwrap();
+        fs::remove_dir_all(part.path.join("member/wal")).unwrap();
+        part.keep();
+
+        assert!(dir.take_prepared().unwrap().is_none());
     }
 
     #[test]

@@ -284,13 +284,13 @@ impl RecoveryAttempt<'_> {
             found: self.scope.own.existing()?,
             serves,
         };
-        let deadline = Instant::now() + TEST_RESTORE_TIMEOUT.unsigned_abs();
+        let began = Instant::now();
         self.backup = match Box::pin(admission.test(wanted.target)).await {
             Ok(tested) if wanted.task.is_some_and(|it| tested.tasks.contains(&it)) => {
                 return Err(TaskFailure::Repeated("the backup store".to_owned()));
             }
             Ok(tested) => {
-                Box::pin(admission.prepare(wanted.target, &tested, deadline)).await;
+                Box::pin(admission.prepare(wanted.target, &tested, began.elapsed())).await;
                 Backup::Tested(tested.point, tested.warning)
             }
             Err(NotRestorable::Busy(why)) => self.backup.deferred(why),

@@ -12,7 +12,6 @@ use druid_sidecar_core::recovery::test_restore::{Capacity, RestoreSize, RestoreT
 use druid_sidecar_core::relay::SidecarRequest;
 use futures_util::future::join_all;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use tokio::time::Instant;
 
 use super::runner::TaskContext;
 use crate::etcds::Survivors;
@@ -63,7 +62,12 @@ impl Admission<'_> {
 
     /// Lets the members build the tested point while the cluster still serves. A seed that has not done so restores from the
     /// store, so a failure only prolongs the outage.
-    pub(super) async fn prepare(&self, target: RestoreTarget, tested: &Tested, deadline: Instant) {
+    pub(super) async fn prepare(
+        &self,
+        target: RestoreTarget,
+        tested: &Tested,
+        test_took: Duration,
+    ) {
         // The end of a timeline moves until the cluster stops.
         if !self.serves || target.target() == Target::Latest {
             return;
@@ -80,7 +84,7 @@ impl Admission<'_> {
             revision: Some(tested.point.revision),
             time: None,
         };
-        let timeout = deadline.saturating_duration_since(Instant::now());
+        let timeout = preparation_timeout(test_took);
         let requests = members
             .iter()
             .filter(|(_, _, capacity)| capacity.fits_preparation(tested.size))
@@ -119,6 +123,15 @@ impl Admission<'_> {
             .await
             .map(drop)
     }
+}
+
+/// A build also writes the database, so it may take much longer than the test. A member with a hanging disk or store
+/// connection must not delay the restore beyond that.
+fn preparation_timeout(test_took: Duration) -> Duration {
+    let longest = TEST_RESTORE_TIMEOUT
+        .unsigned_abs()
+        .saturating_sub(test_took);
+    (test_took * 10).max(Duration::from_secs(30)).min(longest)
 }
 
 async fn prepare_member(

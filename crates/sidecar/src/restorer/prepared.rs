@@ -7,11 +7,12 @@
 //! The seed is selected only after all members have stopped, so each member prepares. The directory is deleted when the
 //! member's etcd next starts, or after [`LIFETIME`] if the task never stops the member.
 
-use std::sync::Arc;
+use std::io;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use druid_backup::restore::fork::{self, BuiltData, Fork, ForkLimits};
-use druid_backup::restore::progress::BesideEtcd;
+use druid_backup::restore::progress::{BesideEtcd, Observer, Progress};
 use druid_backup::restore::source::RestoreSource;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::point::Target;
@@ -53,6 +54,21 @@ impl Prepared {
     }
 }
 
+/// Aborts the build once its caller is gone.
+struct WhileAwaited<'a> {
+    log: RestoreLog<'a>,
+    caller: Weak<()>,
+}
+
+impl Observer for WhileAwaited<'_> {
+    fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
+        if self.caller.strong_count() == 0 {
+            return Err(io::Error::other("the preparation was canceled"));
+        }
+        self.log.observe(progress)
+    }
+}
+
 impl Restorer {
     /// Builds the directory for a later [`Self::stage`] of the same request. Must run on a blocking thread of the runtime.
     pub(crate) fn prepare(
@@ -61,16 +77,18 @@ impl Restorer {
         listing: &Listing,
         member: RestoredMember,
         request: RestoreRequest,
+        caller: Weak<()>,
     ) -> Result<(), RestorerError> {
         create_private_dir(&self.spool)?;
 
         let runtime = Handle::current();
+        let log = RestoreLog(&self.meter);
         let built = fork::build(
             &self.source(&runtime, location, listing, request),
             &new_cluster_identity(&member)?,
             &self.fork(request, ForkLimits::default()),
             &self.dir,
-            &BesideEtcd(&RestoreLog(&self.meter)),
+            &BesideEtcd(&WhileAwaited { log, caller }),
         )?;
 
         let prepared = Prepared {

@@ -21,7 +21,7 @@ impl Seed {
         let old_data = self.dir.moved_aside()?;
 
         Ok(Capacity {
-            free,
+            free: free.saturating_add(self.dir.prepared_bytes()?),
             total,
             database: size_or_zero(&self.dir.database()),
             wal: wal_segments.iter().map(|path| size_or_zero(path)).sum(),
