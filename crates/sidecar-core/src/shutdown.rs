@@ -1,5 +1,5 @@
 //! How a member stops without failing its clients' requests. `druid start-etcd` runs these steps on SIGTERM, so they
-//! are the same for an in-place restart, a deleted pod and an eviction:
+//! are the same for an in-place restart, a deleted pod and an eviction, unless the member is [fenced](crate::fence):
 //!
 //! 1. `/readyz` fails while etcd keeps serving, until the pod has left the client Service.
 //! 2. A leader transfers leadership to its [`successor`].

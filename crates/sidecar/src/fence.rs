@@ -9,9 +9,8 @@ use druid_sidecar_core::initialize::{LeaseInstruction, LocalData};
 use druid_sidecar_core::recovery::Instruction;
 use tokio::sync::watch;
 
-use super::data::{DataError, DataVolume};
+use super::data::DataError;
 use super::initialization::{Initialization, Initializer};
-use super::leases::Leases;
 use super::peer_urls::{stop_etcd, wrapper_port};
 
 /// Checks each instruction that the heartbeat reads. The next initialization executes the order.
@@ -34,14 +33,23 @@ pub(super) async fn run(
 
 /// Stops etcd at once if its pod is being deleted for a hold. All members stop then, so no client has another member to move
 /// to, and a graceful shutdown would only prolong the outage. It is still correct, so a failure is only logged.
-pub(super) async fn stop_if_held(leases: &Leases, data: &DataVolume) {
-    let is_held = leases
+///
+/// A single member still shuts down cleanly, which commits its last writes to the database. If that database turns out to be
+/// corrupt, etcd cannot apply the WAL, and no other member has those writes.
+pub(super) async fn stop_if_held(initializer: &Initializer) {
+    let config = initializer.source.member_config();
+    let has_peers = config.is_ok_and(|config| config.file.several());
+    let is_held = initializer
+        .leases
         .watched_instruction()
         .borrow()
         .as_ref()
         .is_some_and(Instruction::stops_all_members);
 
-    if is_held && let Err(error) = data.fence().await {
+    if is_held
+        && has_peers
+        && let Err(error) = initializer.data.fence().await
+    {
         tracing::debug!(%error, "requesting an immediate stop of etcd failed");
     }
 }

@@ -228,13 +228,13 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     let reports = heartbeat::Reports {
         maintenance: Arc::clone(&shared.monitor),
         instruction,
-        data: Arc::clone(&data),
+        data,
         snapshots: snapshots.clone(),
         requires_authentication: args.auth.is_required(),
     };
     shared.start(args, schedule, reports, &delegate, &mut tasks);
     let lease_updates = shared.report_snapshots(args, snapshots.as_ref());
-    let api = shared.api(args, delegate, initialization, snapshots.clone(), refresh);
+    let api = shared.api(args, delegate, &initialization, snapshots.clone(), refresh);
     let api = Arc::new(api);
     tasks.spawn(recovery::supervise_replay(Arc::clone(&api)));
     if args.enable_member_lease_renewal {
@@ -247,7 +247,7 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     shutdown::await_signal()
         .await
         .map_err(ServerError::Signals)?;
-    fence::stop_if_held(&shared.leases, &data).await;
+    fence::stop_if_held(initialization.initializer()).await;
     shared.stop(snapshots.as_deref(), &stop, &mut tasks).await;
     if let Some(lease_updates) = lease_updates {
         shutdown::await_final_report(lease_updates).await;
@@ -348,7 +348,7 @@ impl Shared {
         &self,
         args: &Args,
         delegate: Arc<Delegate>,
-        initialization: Arc<Initialization>,
+        initialization: &Arc<Initialization>,
         snapshots: Option<Arc<MemberSnapshots>>,
         refresh: Refresh,
     ) -> Api {
@@ -369,7 +369,7 @@ impl Shared {
                 self.source.clone(),
             ),
             hibernation: self.hibernation.clone(),
-            initialization,
+            initialization: Arc::clone(initialization),
             leadership: self.leadership.clone(),
             snapshots,
             delegate,

@@ -932,7 +932,7 @@ fn recovery(state_word: &str) -> Lookup<Vec<druid_api::EtcdOpsTask>> {
 #[test]
 fn leftover_recovery_instruction_has_a_remedy() {
     let take_away = "kubectl annotate lease main-1 druid.gardener.cloud/recovery- \
-                     druid.gardener.cloud/recovery-report- -n shoot";
+                     druid.gardener.cloud/recovery-report- druid.gardener.cloud/recovery-stage- -n shoot";
     let delete = "kubectl delete etcdopstask main-recover-x -n shoot";
     let recover = "kubectl druid recover main -n shoot --confirm --wait";
     let follow = "kubectl druid tasks main -n shoot -w";

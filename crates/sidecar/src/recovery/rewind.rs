@@ -119,7 +119,7 @@ impl Initializer {
     ) -> Result<Option<FinalBackup>, InitError> {
         let backup = match data {
             MemberData::Nothing => FinalBackup::NoUndoPoint,
-            // etcd cannot apply the WAL. After a clean shutdown, the database has every write without it.
+            // etcd cannot apply the WAL. The salvage reports any write that the database lacks.
             MemberData::Broken { .. } => {
                 let reached = self.revision_with_wal().await?;
                 self.salvage_last_writes(self.seed.dir.database(), reached)

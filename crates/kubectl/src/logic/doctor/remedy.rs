@@ -6,7 +6,7 @@ use druid_backup_core::timeline::TimelineId;
 use druid_operator_core::ops_task::{CompactionTarget, Maintenance};
 use druid_operator_core::pods::PodProblem;
 use druid_operator_core::render::{SpecError, TLS_CERTIFICATE};
-use druid_sidecar_core::recovery::{INSTRUCTION, Order, REPORT};
+use druid_sidecar_core::recovery::{INSTRUCTION, Order, REPORT, STAGE};
 use druid_upgrade::etcd::cluster::AlarmKind;
 use druid_upgrade::etcd::links::LINK_REMEDY;
 use druid_upgrade::etcd::member::MemberId;
@@ -609,7 +609,7 @@ impl Target<'_> {
     }
 
     fn remove_instruction(self, member: &str, say: &str) -> Act {
-        let command = format!("annotate lease {member} {INSTRUCTION}- {REPORT}-");
+        let command = format!("annotate lease {member} {INSTRUCTION}- {REPORT}- {STAGE}-");
         run(say, self.kubectl(&command))
     }
 
