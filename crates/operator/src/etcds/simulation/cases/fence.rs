@@ -1,6 +1,5 @@
 //! Members that run although a recovery has ordered them to join.
 
-use druid_sidecar_core::lease::annotate;
 use druid_sidecar_core::recovery::{Instruction, Order, OrderProgress};
 
 use super::case;
@@ -16,14 +15,17 @@ fn only_a_pod_with_an_unfollowed_join_is_deleted() {
         ] {
             let instruction = Instruction::new("t", order);
             it.cluster().server.edit("leases", member, it.now, |lease| {
-                annotate(lease, &Instruction::patch(Some(&instruction), None));
+                let version = lease["metadata"]["resourceVersion"].as_str();
+                let patch = Instruction::patch(Some(&instruction), version);
+                json_patch::merge(lease, &patch);
+
                 let progress = if is_done {
                     OrderProgress::Done
                 } else {
                     OrderProgress::Failed { why: String::new() }
                 };
                 let report = instruction.report(progress).patch(lease).unwrap();
-                annotate(lease, &report);
+                json_patch::merge(lease, &report);
             });
         }
         it.restart();
