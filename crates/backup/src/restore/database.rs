@@ -32,6 +32,7 @@ use super::output::FileSink;
 use super::progress::{Observer, Progress};
 use super::read::ReadError;
 pub use super::replay::PlanError;
+pub(crate) use super::replay::Values;
 use super::replay::{ChainReplay, ReplayFailure};
 use super::source::RestoreSource;
 
@@ -158,14 +159,6 @@ pub fn test(
 
     let (replayed, ()) = replay_into(source, plan, &output, progress)?;
     Ok(replayed)
-}
-
-/// Whether a sink needs the values of etcd's keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Values {
-    Required,
-    /// The sink depends only on the length of each row.
-    Ignored,
 }
 
 /// The destination of a replay.

@@ -30,7 +30,6 @@ pub(super) use self::failure::ReplayFailure;
 use self::failure::SinkError;
 use self::recording::{Recorder, Recording, RecordingFile};
 use super::base::Base;
-use super::database::Values;
 use super::progress::{ObservedFile, Observer, Progress};
 use super::read::Events;
 use super::source::RestoreSource;
@@ -40,6 +39,14 @@ use super::spare_space::spare_bytes;
 const BUFFERED_PIECES: usize = 8;
 /// A recording of this size usually stays in the page cache.
 const ALWAYS_USEFUL_RECORDING_BYTES: u64 = 1 << 30;
+
+/// Whether a sink needs the values of etcd's keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Values {
+    Required,
+    /// The sink depends only on the length of each row.
+    Ignored,
+}
 
 pub(super) struct WrittenDatabase {
     pub(super) report: ReplayReport,

@@ -10,9 +10,9 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _};
 use druid_common::files::scratch::Scratch;
 use druid_etcd_format::bolt::{DrainError, Sink};
 
-use crate::restore::database::Values;
 use crate::restore::progress::Observer;
 use crate::restore::read::PIECE;
+use crate::restore::replay::Values;
 
 #[derive(Clone, Copy)]
 struct Header {
