@@ -294,6 +294,8 @@ fn snapshots_are_compacted_automatically_at_the_event_threshold_and_can_be_copie
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "many");
     let mut spec = ns.single("main");
+    // A periodic delta snapshot would leave the task nothing to store.
+    spec["backup"]["deltaSnapshotPeriod"] = json!("1h");
     spec["backup"]["snapshotCompaction"] = json!({
         "eventsThreshold": 50, "resources": { "requests": { "cpu": "10m", "memory": "64Mi" } },
     });
