@@ -16,6 +16,10 @@ pub const CLUSTER_TOKEN: &str = "etcd-cluster";
 /// revision may be compacted if the watch is quiet, and a member's restart then ends the watch.
 const WATCH_PROGRESS_INTERVAL_NS: i64 = 5_000_000_000;
 
+/// A member that misses more raft entries than this during a restart can receive the whole database again. etcd's
+/// default of 5,000 is too few for the start of a large member. The entries stay in memory, which limits this value.
+const CATCH_UP_ENTRIES: i64 = 25_000;
+
 const V3_4: Minor = Minor::new(3, 4);
 
 /// A value in the units of etcd's configuration file.
@@ -92,7 +96,10 @@ impl EtcdSettings<'_> {
 /// Returns the settings for which etcd's own default would let clients notice a member's restart.
 fn default_tuning(minor: Minor) -> BTreeMap<&'static str, Scalar> {
     let interval = Scalar::Number(WATCH_PROGRESS_INTERVAL_NS);
-    let mut tuning = BTreeMap::from([("watch-progress-notify-interval", interval)]);
+    let mut tuning = BTreeMap::from([
+        ("snapshot-catchup-entries", Scalar::Number(CATCH_UP_ENTRIES)),
+        ("watch-progress-notify-interval", interval),
+    ]);
 
     // Without pre-vote, a follower that was cut off returns with a higher term and deposes the leader. Later versions
     // enable it themselves.
@@ -145,6 +152,20 @@ mod tests {
             let keys = EtcdSettings::DEFAULT.keys(Minor::new(3, minor));
             assert_eq!(keys[interval], Scalar::Number(5_000_000_000));
             assert_eq!(keys.get("pre-vote"), pre_vote);
+        }
+    }
+
+    #[test]
+    fn every_version_that_has_the_setting_keeps_more_raft_entries() {
+        for (minor, expected) in [
+            (4, None),
+            (5, Some("experimental-snapshot-catch-up-entries")),
+            (6, Some("snapshot-catchup-entries")),
+            (7, Some("snapshot-catchup-entries")),
+        ] {
+            let keys = EtcdSettings::DEFAULT.keys(Minor::new(3, minor));
+            let key = keys.keys().find(|key| key.contains("snapshot-catch"));
+            assert_eq!(key.map(String::as_str), expected);
         }
     }
 

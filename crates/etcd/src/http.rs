@@ -203,6 +203,12 @@ impl Http {
         ))
     }
 
+    /// Returns whether a leader has sent the member its whole database since the member started.
+    pub async fn has_received_database(&self, deadline: Duration) -> Result<bool, Error> {
+        let body = self.metrics(deadline).await?;
+        Ok(shows_received_database(&body))
+    }
+
     /// Returns the start time of the process in Unix seconds, or `None` if the metric is missing.
     pub async fn start_time(&self, deadline: Duration) -> Result<Option<u64>, Error> {
         let body = self.metrics(deadline).await?;
@@ -316,6 +322,13 @@ fn active_peer(line: &str) -> Option<MemberId> {
 
     let is_active = value.trim().parse::<f64>().ok()? >= 1.0;
     is_active.then_some(MemberId::from_hex(id)?)
+}
+
+/// The counter has one series per sender, which exists only after the first transfer.
+fn shows_received_database(metrics: &[u8]) -> bool {
+    String::from_utf8_lossy(metrics)
+        .lines()
+        .any(|line| line.starts_with("etcd_network_snapshot_receive_success{"))
 }
 
 /// A member's count of completed compactions.

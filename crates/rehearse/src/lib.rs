@@ -44,7 +44,7 @@ use druid_upgrade::auth::changes_password_format;
 use druid_upgrade::etcd::cluster::Switch;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::version::Version;
-use druid_upgrade::problem::Problem;
+use druid_upgrade::problem::{Diagnostic, Problem};
 use druid_upgrade::{Limits, Record, SnapshotState};
 use jiff::SignedDuration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -58,6 +58,7 @@ use crate::logic::oracle::fill::{FillSpec, Filled};
 use crate::logic::oracle::findings::{Evidence, Findings};
 use crate::logic::oracle::linearizability;
 use crate::logic::report::{HashKv, Pass, Report, Snapshot, Source, StepResult};
+use crate::logic::warnings::Warning;
 use crate::report::terminal::{self, Counters, Ui};
 use crate::witness::check::check;
 use crate::witness::timeline::MemberPoller;
@@ -74,6 +75,7 @@ use wire::Kind;
 const DISK_RESERVE: u64 = 64 << 20;
 /// The leader checks every 5 s whether all members are downgraded.
 const JOB_ENDS_WITHIN: Duration = Duration::from_secs(15);
+const METRICS_DEADLINE: Duration = Duration::from_secs(5);
 /// How long the load runs before the first pass, to establish a baseline.
 const WARM_UP: Duration = Duration::from_secs(1);
 
@@ -516,6 +518,7 @@ impl Rehearsal {
         self.journal.end(pass::result(&end.kind));
         let arrived = end.kind == Kind::Done;
         let goes_on = matches!(end.kind, Kind::Done | Kind::Waits { .. });
+        self.warn_about_resent_databases(&end, to).await;
         self.passes.push((pass, [self.runs, to], end));
         if arrived {
             self.runs = to;
@@ -529,6 +532,20 @@ impl Rehearsal {
             self.journal.end(StepResult::of_check(&self.broken));
         }
         Ok(goes_on && self.broken.is_empty())
+    }
+
+    /// A member's metrics start with its process, so only the members that this pass restarted are asked.
+    async fn warn_about_resent_databases(&mut self, end: &PassEnd, version: Version) {
+        let restarted = pass::demanded(&self.host.lab.events(), end.began, end.to);
+        let clients = self.host.clients.iter();
+
+        for (member, client) in clients.filter(|(member, _)| restarted.contains(member)) {
+            if client.http().has_received_database(METRICS_DEADLINE).await == Ok(true) {
+                let member = member.clone();
+                let warning = Warning::DatabaseResent { member, version };
+                self.warnings.push(warning.problem());
+            }
+        }
     }
 
     /// Verifies under load that all members are healthy, report the expected version and cluster version, hold the same

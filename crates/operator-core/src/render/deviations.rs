@@ -349,7 +349,8 @@ const HOME_MOUNT: &str = r#"{"mountPath":"/home/nonroot","name":"home"}"#;
 
 /// The lines that [`druid_etcd_format::settings`] adds to etcd's configuration by default, on the versions that etcd-druid
 /// runs. They also change the checksum in the pod template, which restarts no member.
-const ADDED_DEFAULTS: [&str; 2] = [
+const ADDED_DEFAULTS: [&str; 3] = [
+    "experimental-snapshot-catch-up-entries: 25000",
     "experimental-watch-progress-notify-interval: 5000000000",
     "pre-vote: true",
 ];

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::version::{Minor, Version};
 use druid_upgrade::problem::Diagnostic;
 
@@ -33,6 +34,11 @@ pub enum Warning {
     Lost { what: String },
     /// The rehearsal ran without the users and roles of the backup.
     UsersOmitted,
+    /// A member fell so far behind during its restart that the leader sent it the whole database again.
+    DatabaseResent {
+        member: MemberName,
+        version: Version,
+    },
 }
 
 const NEAR_QUOTA_PERCENT: u64 = 80;
@@ -78,6 +84,7 @@ impl Diagnostic for Warning {
             Self::DamagedObject { .. } => "DamagedObject",
             Self::Lost { .. } => "Lost",
             Self::UsersOmitted => "UsersOmitted",
+            Self::DatabaseResent { .. } => "DatabaseResent",
         }
     }
 
@@ -106,6 +113,11 @@ impl Diagnostic for Warning {
             }
             Self::UsersOmitted => "run druid preflight on the real cluster; between 3.4 and 3.5, follow docs/guides/authentication.md",
             Self::Lost { .. } => "take a new full snapshot and rehearse again",
+            Self::DatabaseResent { .. } => {
+                "if your cluster writes as fast as the rehearsal, raise snapshot-catchup-entries (etcd 3.5 and \
+                 later) or snapshot-count before the upgrade; see \
+                 docs/reference/sizing.md#restarts-with-a-large-database"
+            }
         }
         .to_owned()
     }
@@ -149,6 +161,11 @@ impl fmt::Display for Warning {
             Self::Lost { what } => {
                 write!(f, "the rehearsal ran on an incomplete restore: {what}")
             }
+            Self::DatabaseResent { member, version } => write!(
+                f,
+                "{member} received the whole database from the leader after its restart on {version}; the transfer \
+                 prolongs the restart, and can delay writes"
+            ),
         }
     }
 }

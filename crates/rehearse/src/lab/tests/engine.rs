@@ -1,5 +1,6 @@
 //! Runs the engine on real etcd processes, for rolling updates that change the template and keep the version.
 
+mod catch_up;
 mod remedies;
 mod slow_members;
 
