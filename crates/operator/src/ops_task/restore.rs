@@ -162,3 +162,16 @@ async fn request<T: DeserializeOwned>(
         NotRestorable::Busy(_) | NotRestorable::Corrupt(_) => error,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn preparation_gets_ten_times_as_long_as_the_test_within_the_common_timeout() {
+        for (test_took, expected) in [(1, 30), (20, 200), (600, 1200), (2000, 0)] {
+            let timeout = preparation_timeout(Duration::from_secs(test_took));
+            assert_eq!(timeout, Duration::from_secs(expected));
+        }
+    }
+}

@@ -4,11 +4,12 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
+use druid_sidecar_core::fence;
 use druid_sidecar_core::recovery::test_restore::PARTIAL;
 use test_support::etcd::Release;
 use test_support::etcd_gateway as gateway;
 use test_support::sidecar::Pods;
-use test_support::sidecar::backed::{delete, everything, kill_all, names};
+use test_support::sidecar::backed::{delete, everything, kill_all, names, terminate_server};
 use test_support::workdir::succeed;
 
 use super::*;
@@ -135,6 +136,20 @@ fn undo_of_a_restore_has_the_writes_that_no_snapshotter_stored() {
 
     it.execute(&rewind("undo", &outcome["previous"]), "done");
     assert_eq!(everything(it.member()), present);
+}
+
+#[test]
+fn hold_does_not_cut_the_shutdown_of_a_single_member_short() {
+    let mut it = Single::start("single-hold", V3_5_27);
+    it.namespace.instruct("a-0", "Hold");
+    // The sidecar watches its Lease, and does not report that it has read a hold.
+    std::thread::sleep(Duration::from_secs(1));
+
+    terminate_server(it.member_mut());
+    std::thread::sleep(4 * fence::GRACE_PERIOD);
+
+    assert!(!it.member().data_dir().join(fence::MARKER).exists());
+    put(it.member(), "etcd", "still serves");
 }
 
 /// Prepares the restore of a revision, and returns the order for it.

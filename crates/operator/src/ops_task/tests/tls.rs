@@ -132,7 +132,11 @@ async fn sidecar_is_verified_with_the_ca_of_its_pods() {
             .when(name, |it| it["status"]["state"] == state)
             .await["status"]
             .clone();
-        assert_eq!(codes(&status).last().copied(), code, "{name}: {status:#}");
+
+        // The last error is a timeout if the deadline interrupts an attempt.
+        let codes = codes(&status);
+        let is_reported = code.map_or(codes.is_empty(), |code| codes.contains(&code));
+        assert!(is_reported, "{name}: {status:#}");
     }
 }
 
