@@ -7,8 +7,8 @@ use druid_util::duration::GoDuration;
 const AFTER: &str = "\
 Flags may have one dash or two.
 
-Exit codes: 0 after a requested, clean shutdown, or a stop for a recovery or restore; 1 if etcd failed to start,
-exited unexpectedly with code 0, or had to be killed in any other shutdown; 128 + N if signal N terminated it
+Exit codes: 0 after a requested, clean shutdown, or a stop for a recovery or restore; 1 if etcd failed to start, \
+exited unexpectedly with code 0, or had to be killed in any other shutdown; 128 + N if signal N terminated it \
 unexpectedly; otherwise etcd's own exit code.";
 
 /// Run as the etcd container's entrypoint: wait for the sidecar to initialize the data directory, then start etcd.
