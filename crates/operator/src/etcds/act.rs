@@ -11,6 +11,7 @@ pub(super) mod current_revision;
 pub(super) mod data_policy;
 pub(super) mod fence;
 pub(super) mod images;
+pub(super) mod joins;
 pub(super) mod maintenance;
 pub(super) mod members;
 pub(super) mod network_policy;

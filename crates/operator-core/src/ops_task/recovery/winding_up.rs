@@ -60,7 +60,8 @@ fn complete_joins(cluster: &RecoveryCluster<'_>, removal: ClaimRemoval) -> WindU
         let is_on_hold = instruction.order == Order::Hold;
         let has_joined = instruction.order == Order::Join && member.has_completed_order(task);
 
-        // A pending join instruction is kept: it is harmless, and its member needs it whenever it starts.
+        // A pending join instruction is kept, because its member needs it whenever it starts. The Etcd's reconcile
+        // removes it afterwards.
         if is_seed || has_joined {
             instructions.insert(name.clone(), None);
         } else if is_on_hold && member.is_being_replaced(task) {

@@ -12,6 +12,7 @@ use crate::etcds::act::budget::{keep_evictions_blocked, unblock_evictions};
 use crate::etcds::act::current_revision;
 use crate::etcds::act::data_policy::publish_data_policy;
 use crate::etcds::act::fence::fence_replaced_members;
+use crate::etcds::act::joins::remove_followed_joins;
 use crate::etcds::act::maintenance::maintain;
 use crate::etcds::act::risks::warn_about_risks;
 use crate::etcds::act::sharing::assess_sharing;
@@ -68,6 +69,7 @@ pub(crate) async fn finish(
     let mut leases = apis.leases(writer.key()).await?;
     let view = writer.view(desired, observer);
     fence_replaced_members(apis, &view, &leases).await?;
+    remove_followed_joins(apis, &view, &leases).await?;
     settle_budget(apis, &view, &writer, &leases, progress.secrets).await?;
     let data_policy = publish_data_policy(apis, &view, &leases).await?;
     let sharing = assess_sharing(apis, &view, &leases).await?;
