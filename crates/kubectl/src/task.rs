@@ -71,8 +71,8 @@ pub(super) async fn follow(
             Ok(None) => {
                 return Err(KubectlError::Task {
                     task: task.to_owned(),
-                    message: "the task was deleted before it finished, but may have taken effect; check the Etcd before \
-                              you run the command again"
+                    message: "the task was deleted before it finished, but may have taken effect; before you run the \
+                              command again, check kubectl druid status, and for a restore the Etcd's condition Restored"
                         .to_owned(),
                 });
             }

@@ -162,7 +162,7 @@ fn awaited_membership(cluster: &RecoveryCluster<'_>) -> Option<String> {
             .any(|listed| listed.name == *name && !listed.learner);
         if !is_voter {
             let cause = match member.progress(cluster.task) {
-                Some(OrderProgress::Failed { why }) => format!(" ({why})"),
+                Some(OrderProgress::Failed { why }) => format!(" (previous attempt: {why})"),
                 Some(OrderProgress::Holds { .. } | OrderProgress::Done) | None => String::new(),
             };
             return Some(format!("{name} to join as a voting member{cause}"));
