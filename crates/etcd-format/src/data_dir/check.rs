@@ -65,6 +65,7 @@ pub fn newest_revision(
 
 #[cfg(test)]
 mod tests {
+    use super::super::wal_read::Effect;
     use super::*;
 
     fn applied(applied: u64) -> Database {
@@ -77,7 +78,7 @@ mod tests {
 
     #[test]
     fn database_ahead_of_the_wal_names_a_power_loss_and_the_remedies() {
-        let log = Tail::new(10, 11, vec![true]);
+        let log = Tail::new(10, 11, vec![Effect::Revision]);
         let refusal = newest_revision(&applied(12), &log, false).unwrap_err();
 
         let message = refusal.to_string();
@@ -88,7 +89,7 @@ mod tests {
 
     #[test]
     fn only_a_database_without_writes_may_lack_its_raft_index() {
-        let whole_log = Tail::new(0, 2, vec![false, true]);
+        let whole_log = Tail::new(0, 2, vec![Effect::Change, Effect::Revision]);
         assert!(newest_revision(&Database::none(), &whole_log, false).is_ok());
 
         let written = applied(0);
@@ -102,7 +103,8 @@ mod tests {
     #[test]
     fn wal_must_cover_the_applied_index() {
         // Entries 11 to 14; 13 does not write.
-        let log = Tail::new(10, 12, vec![true, true, false, true]);
+        let (write, other) = (Effect::Revision, Effect::Change);
+        let log = Tail::new(10, 12, vec![write, write, other, write]);
         for (index, expected) in [
             (10, Ok((53, 4, 2))),
             (11, Ok((52, 3, 1))),

@@ -12,7 +12,7 @@ use super::identity::{ClusterId, InitialCluster, NewMember};
 use super::proto::Message;
 use super::snap_file::{Position, snap};
 use super::wal::{ALIGN, Records, conf_state, kind, segment_name};
-use super::wal_read::{HardState, Record, bytes_of, frame, record, whose};
+use super::wal_read::{Effect, HardState, Record, bytes_of, frame, record, whose};
 use crate::Revision;
 
 /// Collects the readable part of a WAL, segment by segment.
@@ -122,7 +122,7 @@ impl Salvage {
                 self.unsure = false;
                 let entry = Entry {
                     term: it.at.term,
-                    may_add: it.may_add,
+                    may_add: it.effect == Effect::Revision,
                     data: data.to_vec(),
                 };
                 self.entry(it.at.index, entry);

@@ -23,7 +23,7 @@ mod content;
 mod error;
 mod records;
 
-pub(super) use content::{Members, Record, V2Origin, bytes_of, record, whose};
+pub(super) use content::{Effect, Members, Record, V2Origin, bytes_of, record, whose};
 pub use error::{BadRecord, WalDamage, WalError};
 pub(super) use records::frame;
 use records::{Next, Segment};
@@ -124,7 +124,7 @@ impl Overview {
 pub struct Tail {
     start: u64,
     commit: u64,
-    may_add: Vec<bool>,
+    effects: Vec<Effect>,
 }
 
 /// Entries that a database has not applied.
@@ -133,6 +133,8 @@ pub struct Pending {
     pub entries: u64,
     /// The number of entries that are known to be committed.
     pub committed: u64,
+    /// The number of entries that may change the database in any way.
+    pub changes: u64,
     /// An upper bound on the revisions that the entries add.
     ///
     /// Every entry that can write counts as one, although it may create none, for example if it deletes a missing key.
@@ -143,11 +145,11 @@ pub struct Pending {
 
 impl Tail {
     #[cfg(test)]
-    pub(super) fn new(start: u64, commit: u64, may_add: Vec<bool>) -> Self {
+    pub(super) fn new(start: u64, commit: u64, effects: Vec<Effect>) -> Self {
         Self {
             start,
             commit,
-            may_add,
+            effects,
         }
     }
 
@@ -158,19 +160,22 @@ impl Tail {
 
     /// Returns the index of the last entry, or the start index if there are no entries.
     pub fn last_index(&self) -> u64 {
-        self.start.saturating_add(self.may_add.len() as u64)
+        self.start.saturating_add(self.effects.len() as u64)
     }
 
     /// Counts the entries after `applied`, the `consistent_index` of a database.
     pub fn pending(&self, applied: u64) -> Pending {
         let from = applied.max(self.start);
         let skip = usize::try_from(from - self.start).unwrap_or(usize::MAX);
-        let rest = self.may_add.get(skip..).unwrap_or_default();
+        let rest = self.effects.get(skip..).unwrap_or_default();
+        let count = |effect| rest.iter().filter(|it| **it == effect).count() as u64;
+
         let entries = rest.len() as u64;
         Pending {
             entries,
             committed: self.commit.saturating_sub(from).min(entries),
-            revisions: rest.iter().filter(|may_add| **may_add).count() as u64,
+            changes: entries - count(Effect::Nothing),
+            revisions: count(Effect::Revision),
         }
     }
 }
@@ -276,7 +281,7 @@ where
 {
     let names = segments.after(start)?;
     let mut commit = 0;
-    let mut may_add: Vec<bool> = Vec::new();
+    let mut effects: Vec<Effect> = Vec::new();
     let mut recorded = false;
     read(names, &segments.open, |record| {
         match record {
@@ -289,15 +294,15 @@ where
                     return Ok(());
                 };
                 let place = usize::try_from(place).unwrap_or(usize::MAX);
-                if place > may_add.len() {
+                if place > effects.len() {
                     return Err(BadRecord::EntryGap {
-                        last: start.index.saturating_add(may_add.len() as u64),
+                        last: start.index.saturating_add(effects.len() as u64),
                         found: index,
                     });
                 }
                 // An entry overwrites earlier entries at the same or a higher index.
-                may_add.truncate(place);
-                may_add.push(it.may_add);
+                effects.truncate(place);
+                effects.push(it.effect);
             }
             Record::State(state) => commit = state.commit,
             Record::Snapshot(found) if found.index == start.index => {
@@ -320,7 +325,7 @@ where
     Ok(Tail {
         start: start.index,
         commit,
-        may_add,
+        effects,
     })
 }
 

@@ -5,7 +5,7 @@
 //! start once, as a single member on private loopback ports, and then stops it. No client, peer or readiness probe
 //! reaches that etcd.
 //!
-//! **Invariant:** an [`AppliedDatabase`] has every write of the member. Either the WAL has no entry left to apply, or the
+//! **Invariant:** an [`AppliedDatabase`] has every write of the member. Either the WAL has no change left to apply, or the
 //! database has reached the revision of a linearizable read from the isolated etcd, which follows all entries.
 //!
 //! A replay spans two initializations:
@@ -143,7 +143,8 @@ impl WalReplay {
         on: ReplayOn,
     ) -> Result<Option<AppliedDatabase>, WalReplayError> {
         let inspection = dir.inspect(&[Probe::Log])?;
-        let is_wal_applied = inspection.log.is_some_and(|wal| wal.pending.entries == 0);
+        // A killed etcd has not saved that it has applied the entries after its last change.
+        let is_wal_applied = inspection.log.is_some_and(|wal| wal.pending.changes == 0);
         if !has_snapshot_from_leader(dir)? && is_wal_applied {
             return AppliedDatabase::require_revision(dir, 0).map(Some);
         }

@@ -302,6 +302,23 @@ fn member_restarts_after_a_restore_that_failed_with_its_snapshot_stored() {
     assert_eq!(put(it.member(), "c", "3"), last + 1);
 }
 
+#[test]
+fn fork_starts_no_etcd_for_a_wal_without_further_changes() {
+    let mut it = Single::start("idle-wal", V3_5_27);
+    put(it.member(), "a", "1");
+    let present = everything(it.member());
+    // A hash commits the database. The request for the alarms is then only in the WAL.
+    call(it.member(), "/v3/maintenance/hash", &json!({}));
+    call(it.member(), "/v3/maintenance/alarm", &json!({}));
+
+    it.execute(&json!({"task": "t", "order": "Hold"}), "holds");
+    let fork = json!({"task": "t", "order": "Fork", "plan": {"seen": 500}});
+    it.execute(&fork, "done");
+
+    assert!(!it.member().log("server").contains("to apply the WAL"));
+    assert_eq!(everything(it.member()), present);
+}
+
 fn fork_applies_the_wal_before_the_bump(name: &'static str, release: Release) {
     let mut it = Single::start(name, release);
     let revision = put(it.member(), "a", "1");

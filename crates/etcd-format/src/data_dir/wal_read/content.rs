@@ -17,10 +17,20 @@ pub(in crate::data_dir) enum Record {
 
 pub(in crate::data_dir) struct Entry {
     pub(in crate::data_dir) at: Position,
-    pub(in crate::data_dir) may_add: bool,
+    pub(in crate::data_dir) effect: Effect,
     /// The origin of the request, if it uses the v2 encoding.
     pub(in crate::data_dir) v2: Option<V2Origin>,
     pub(in crate::data_dir) members: Members,
+}
+
+/// What applying an entry may do to the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::data_dir) enum Effect {
+    /// Nothing, apart from the index of the last applied entry.
+    Nothing,
+    /// A change without a revision, such as that of a lease, a user or a member.
+    Change,
+    Revision,
 }
 
 /// The origin of a request to the v2 store.
@@ -104,10 +114,14 @@ fn entry_of(data: &[u8]) -> Result<Entry, WireError> {
         _ => Members::Stay,
     };
     // An entry of an unknown type is treated as a request that may write.
-    let may_add = members == Members::Stay && may_add(request);
+    let effect = match members {
+        Members::Stay if may_add(request) => Effect::Revision,
+        Members::Stay if changes_nothing(request) == Ok(true) => Effect::Nothing,
+        Members::Stay | Members::Change { .. } | Members::Unknown => Effect::Change,
+    };
     Ok(Entry {
         at,
-        may_add,
+        effect,
         v2: v2_origin(request).filter(|_| members == Members::Stay),
         members,
     })
@@ -121,8 +135,12 @@ mod request {
     pub(super) const DELETE_RANGE: u64 = 5;
     pub(super) const TXN: u64 = 6;
     pub(super) const LEASE_REVOKE: u64 = 9;
+    pub(super) const ALARM: u64 = 10;
     pub(super) const HEADER: u64 = 100;
 }
+
+/// The action of an alarm request that only lists the alarms.
+const ALARM_GET: u64 = 0;
 
 /// The methods of the v2 store, with which 3.4 and 3.5 publish members and the cluster's version.
 const V2_METHODS: [&[u8]; 6] = [b"PUT", b"POST", b"DELETE", b"GET", b"QGET", b"SYNC"];
@@ -146,6 +164,23 @@ pub(super) fn may_add(request: &[u8]) -> bool {
             _ => {}
         }
     }
+}
+
+/// Recognizes the two entries that an idle cluster logs: the empty entry of a new leader, and a request for the alarms,
+/// which etcd sends through raft. Anything else may be a change.
+pub(super) fn changes_nothing(request: &[u8]) -> Result<bool, WireError> {
+    let mut fields = Fields::of(request);
+    while let Some(field) = fields.next_field()? {
+        let is_harmless = match field.number {
+            request::HEADER => true,
+            request::ALARM => numbers(field.bytes()?)? == [ALARM_GET],
+            _ => false,
+        };
+        if !is_harmless {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// `None` unless this is a request to the v2 store. Such a request stands alone, or is nested in a v3 request in the

@@ -9,7 +9,7 @@ use super::super::InitialCluster;
 use super::super::proto::Message;
 use super::super::snap_file;
 use super::super::wal::restore_wal;
-use super::content::may_add;
+use super::content::{changes_nothing, may_add};
 use super::*;
 
 const GENUINE: [(&str, &[u8], &[u8]); 3] = [
@@ -217,6 +217,7 @@ fn entry_overwrites_same_and_later_indexes() {
     let expected = Pending {
         entries: 2,
         committed: 2,
+        changes: 2,
         revisions: 1,
     };
     assert_eq!(tail_of(&log).pending(1), expected);
@@ -249,6 +250,32 @@ fn each_request_adds_at_most_one_revision() {
         assert_eq!(may_add(&request.done()), expected);
     }
     assert!(may_add(b"\xff"));
+}
+
+#[test]
+fn only_an_empty_entry_and_a_request_for_the_alarms_change_nothing() {
+    let request = |field, body: &[u8]| Message::default().bytes(field, body).number(100, 1);
+    let alarm = |action| {
+        request(
+            10,
+            &Message::default().number(1, action).number(3, 1).done(),
+        )
+    };
+
+    for (case, request, expected) in [
+        ("empty", Message::default(), true),
+        ("list all alarms", request(10, b""), true),
+        ("list NOSPACE alarms", alarm(0), true),
+        ("raise an alarm", alarm(1), false),
+        ("disarm an alarm", alarm(2), false),
+        ("compaction", request(7, b""), false),
+        ("lease grant", request(8, b""), false),
+        ("login", request(1_012, b""), false),
+        ("unknown", request(77, b""), false),
+    ] {
+        assert_eq!(changes_nothing(&request.done()), Ok(expected), "{case}");
+    }
+    assert!(changes_nothing(b"\xff").is_err());
 }
 
 #[test]
