@@ -153,7 +153,7 @@ pub struct Plan {
     pub is_hibernated: bool,
     /// The timeline that the test restore read.
     pub timeline: Option<String>,
-    /// The size of the database that the test restore wrote.
+    /// The size of the restored database, according to the test restore.
     pub restored_size: Option<u64>,
     /// Why the restore would fail, with the remedies.
     pub blockers: Vec<String>,
@@ -271,7 +271,7 @@ impl Plan {
             (Some(full), Some(deltas)) => Answered::Known(full + deltas),
             _ => Answered::Unknown(no_sizes()),
         };
-        self.estimate = Estimate::of(used.iter().chain([full]))
+        self.estimate = Estimate::of_listing(used.iter().chain([full]))
             .map_or_else(|| Answered::Unknown(no_sizes()), Answered::Known);
         self.backed_up_at = Some(Time::seconds(used.last().map_or(full.at, |it| it.at)));
         self.deltas = Answered::Known(Deltas {
@@ -325,6 +325,7 @@ impl Plan {
                 self.revision = Answered::Known(Some(tested.point.revision.get()));
                 self.timeline = Some(tested.point.timeline.to_string());
                 self.restored_size = Some(size.bytes);
+                self.estimate = Answered::Known(Estimate::of_test_restore(size));
                 self.warnings.extend(tested.warning.clone());
             }
             Some(Err(NotRestorable::Corrupt(why))) => {

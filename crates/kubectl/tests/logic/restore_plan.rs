@@ -175,13 +175,13 @@ fn estimate_is_the_measured_time_with_a_margin() {
         estimate.seconds
     };
     assert_eq!(
-        [0, 20_000_000, 20_000_001].map(|size| of(".gz", size)),
-        [1, 1, 2]
+        [0, 8 << 20, (8 << 20) + 1].map(|size| of(".gz", size)),
+        [10, 11, 12]
     );
 
     let benchmarks = include_str!("../../../../BENCHMARKS.md");
     let (_, row) = benchmarks
-        .split_once("| Restore, Local, with deltas and a bump | ")
+        .split_once("| Recovery from the backup | ")
         .unwrap();
     let measured: u64 = row.split_once('.').unwrap().0.parse().unwrap();
     for (suffix, size) in [("", 1 << 30), (".gz", 223_000_000), (".age", 223_000_000)] {
@@ -333,6 +333,7 @@ fn test_restore_quota_and_volume_override_a_complete_listing() {
             Restorability::Restorable,
             "timeline 1, database of 2.0 GiB",
         ),
+        (200, 8, 5, Restorability::Restorable, "about 62 s"),
         (
             200,
             8,

@@ -1,13 +1,16 @@
-//! Estimates the duration of a restore from the stored sizes of its snapshots.
+//! Estimates how long a restore takes until the cluster serves again.
 
 use druid_backup_core::codec::Codec;
 use druid_backup_core::names::{Name, Suffix};
 use druid_operator_core::ops_task::Link;
+use druid_sidecar_core::recovery::test_restore::RestoreSize;
 use serde::Serialize;
 
-/// About half the rate of the restore with a bump in `BENCHMARKS.md`, which is how a sidecar restores. The margin is for
-/// network volumes and for CPUs without SHA extensions.
-const DATABASE_BYTES_PER_SECOND: u64 = 100_000_000;
+/// The time that a restore takes at any size, mostly to replace the pods.
+const FIXED_SECONDS: u64 = 10;
+/// About a third of the rate of a recovery from the backup in `BENCHMARKS.md`. The margin is for network volumes, and for
+/// CPUs without SHA extensions.
+const DATABASE_BYTES_PER_SECOND: u64 = 40 << 20;
 /// How well the benchmark's objects in JSON compress. With encrypted values, the estimate is too long.
 const COMPRESSION_RATIO: u64 = 5;
 
@@ -18,20 +21,30 @@ pub struct Estimate {
 }
 
 impl Estimate {
-    /// Returns `None` if the size of a snapshot is unknown.
-    pub(super) fn of<'a>(mut chain: impl Iterator<Item = &'a Link>) -> Option<Self> {
+    /// Estimates from the database size that a test restore has reported.
+    pub(super) fn of_test_restore(size: RestoreSize) -> Self {
+        // A restore also reads the free pages and the history of the full snapshot.
+        Self::of_database(size.bytes.max(size.base_bytes), "the tested database")
+    }
+
+    /// Estimates from the stored sizes. Returns `None` if the size of a snapshot is unknown.
+    pub(super) fn of_listing<'a>(mut chain: impl Iterator<Item = &'a Link>) -> Option<Self> {
         let bytes = chain.try_fold(0_u64, |sum, it| {
             Some(sum.saturating_add(database_bytes(it)?))
         })?;
-        let rate = DATABASE_BYTES_PER_SECOND / 1_000_000;
-        Some(Self {
-            seconds: bytes.div_ceil(DATABASE_BYTES_PER_SECOND).max(1),
+        let subject = format!("data that is compressed {COMPRESSION_RATIO} to 1");
+        Some(Self::of_database(bytes, &subject))
+    }
+
+    fn of_database(bytes: u64, subject: &str) -> Self {
+        let mib_per_second = DATABASE_BYTES_PER_SECOND >> 20;
+        Self {
+            seconds: FIXED_SECONDS + bytes.div_ceil(DATABASE_BYTES_PER_SECOND),
             basis: format!(
-                "estimated at {} MB/s for compressed and {rate} MB/s for uncompressed snapshots, see BENCHMARKS.md; \
-                 excludes the new full snapshot and etcd's startup",
-                rate / COMPRESSION_RATIO
+                "until the first write; estimated as {FIXED_SECONDS} s plus {mib_per_second} MiB/s for {subject}, \
+                 see BENCHMARKS.md"
             ),
-        })
+        }
     }
 }
 
