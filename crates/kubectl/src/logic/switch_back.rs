@@ -82,25 +82,16 @@ impl EtcdCheck {
         check
     }
 
-    /// A denial blocks the replacement of the operator, which requires a check of all Etcds. A single Etcd is also
-    /// checked before it migrates to another Kubernetes cluster, where the policies of this namespace do not apply.
-    pub fn check_admission(&mut self, admission: &PodAdmission, targets: &Targets) {
+    pub fn check_admission(&mut self, admission: &PodAdmission) {
         match admission {
             PodAdmission::Admitted => {}
             PodAdmission::Unknown(why) => self.warnings.push(format!(
                 "cannot check whether the namespace admits etcd-druid's pods: {why}"
             )),
-            PodAdmission::Denied(why) => {
-                let message = format!(
-                    "the namespace denies etcd-druid's pods, so a replaced member would stay down: {why}; relax that \
-                     policy before you replace the operator, for example to the Pod Security level baseline"
-                );
-                if selects_all_etcds(targets) {
-                    self.blockers.push(message);
-                } else {
-                    self.warnings.push(message);
-                }
-            }
+            PodAdmission::Denied(why) => self.blockers.push(format!(
+                "the namespace denies etcd-druid's pods, so a replaced member would stay down: {why}; relax that \
+                 policy before you replace the operator, for example to the Pod Security level baseline"
+            )),
         }
     }
 
