@@ -195,7 +195,8 @@ impl Initializer {
                 .observe_and_decide(&config, request, &mut store_cache)
                 .await?;
 
-            if let Some(progress) = inputs.skipped_order_progress(&decision) {
+            let waited = reports.started_at.elapsed();
+            if let Some(progress) = inputs.skipped_order_progress(&decision, waited) {
                 self.report_order(&inputs.instruction, progress, &config)
                     .await;
             }
@@ -216,9 +217,11 @@ impl Initializer {
                     if let Wait::Held { task } = &wait {
                         self.hold(task, &inputs.instruction, &mut held_data, &config)
                             .await?;
+                        // A hold has no time limit, so it does not count toward the wait that follows it.
+                        reports.started_at = Instant::now();
                     }
 
-                    let pause = wait.retry_delay(started_at.elapsed());
+                    let pause = wait.retry_delay(waited);
                     self.report_wait(wait, &mut reports).await;
 
                     // A new instruction ends the pause.

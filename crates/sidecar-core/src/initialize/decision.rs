@@ -77,6 +77,10 @@ pub enum Wait {
          {why}"
     )]
     HoldUnverified { why: String },
+    /// A recovery has ordered the member to join. The order follows the seed's first response, which precedes the seed's
+    /// entry into the client Service.
+    #[error("cannot join because the cluster does not respond; the join will be retried")]
+    NoClusterToJoin,
     /// The operator is about to delete the pod.
     #[error("this member has left the cluster because spec.replicas was reduced")]
     Left,
@@ -210,9 +214,6 @@ pub enum Refusal {
          for a quorum, or, if they are lost, run kubectl druid recover"
     )]
     NoQuorum { why: String },
-    /// A recovery ordered the member to join, but the recovered cluster is not available.
-    #[error("cannot join because the cluster does not respond; the join will be retried")]
-    NoClusterToJoin,
     /// An interrupted recovery order cannot be completed, because that would create a second cluster.
     #[error(
         "a recovery started to convert this member into a single-member cluster, but its cluster now responds; \
@@ -221,13 +222,14 @@ pub enum Refusal {
     InterruptedRecovery,
 }
 
-/// The pods of a new cluster start at different times, and their DNS records appear with a delay.
+/// The pods of a new cluster start at different times, and their DNS records and Service endpoints appear with a delay.
 const PEER_START_GRACE: Duration = Duration::from_secs(20);
 
 impl Wait {
     /// Returns whether the wait is a normal part of a start. Any other wait is reported, and causes a Warning Event.
     pub fn is_expected(&self, waited: Duration) -> bool {
-        matches!(self, Self::PeerUnknown { .. }) && waited < PEER_START_GRACE
+        matches!(self, Self::PeerUnknown { .. } | Self::NoClusterToJoin)
+            && waited < PEER_START_GRACE
     }
 
     /// Returns the delay before the next decision, given the time already spent waiting.
@@ -235,6 +237,7 @@ impl Wait {
         match self {
             Self::Held { .. } | Self::HoldUnverified { .. } | Self::Left => Duration::from_secs(1),
             Self::Lease { .. }
+            | Self::NoClusterToJoin
             | Self::Source
             | Self::Retired
             | Self::Shared

@@ -3,6 +3,8 @@
 //! A recovery or a restore task puts the members on *hold*, which keeps etcd stopped. It then orders one member, the *seed*,
 //! to create a single-member cluster, and the others to join that cluster.
 
+use std::time::Duration;
+
 use super::decision::{Action, Decision, Refusal, Wait};
 use super::inputs::{LeaseInstruction, Probe, StartInputs};
 use super::rule::{NEXT_RULE, RuleResult, refuse, wait};
@@ -108,7 +110,7 @@ fn seed_cluster(
 fn join_recovered_cluster(inputs: &StartInputs) -> RuleResult {
     let action = match inputs.cluster {
         MembershipStatus::NotYet => return Err(Probe::Cluster),
-        MembershipStatus::Silent => return refuse(Refusal::NoClusterToJoin),
+        MembershipStatus::Silent => return wait(Wait::NoClusterToJoin),
         MembershipStatus::Taken => return refuse(Refusal::NameTaken),
         MembershipStatus::NotListed | MembershipStatus::OtherCluster => Action::Join,
         MembershipStatus::Added => Action::Follow,
@@ -124,6 +126,17 @@ fn obey(order: Order, action: Action) -> RuleResult {
     Ok(Some(Decision::Obey(order, action)))
 }
 
+/// Returns why the decision cannot execute the order, if the task should report that.
+fn order_failure(decision: &Decision, waited: Duration) -> Option<String> {
+    match decision {
+        Decision::Refuse(refusal @ Refusal::InterruptedRecovery) => Some(refusal.to_string()),
+        Decision::Wait(wait @ Wait::NoClusterToJoin) if !wait.is_expected(waited) => {
+            Some(wait.to_string())
+        }
+        Decision::Do(_) | Decision::Obey(..) | Decision::Wait(_) | Decision::Refuse(_) => None,
+    }
+}
+
 impl StartInputs {
     /// Returns what the recovery order in the Lease requires of this volume, or `None` without a readable order.
     fn ordered_action(&self) -> Option<InstructionAction> {
@@ -135,16 +148,14 @@ impl StartInputs {
 
     /// Returns the progress to report for a recovery order that `decision` does not execute, because the order is
     /// already complete or cannot be executed. The caller reports holds and executed orders itself.
-    pub fn skipped_order_progress(&self, decision: &Decision) -> Option<OrderProgress> {
+    pub fn skipped_order_progress(
+        &self,
+        decision: &Decision,
+        waited: Duration,
+    ) -> Option<OrderProgress> {
         let ordered = self.ordered_action()?;
 
-        if let Decision::Refuse(refusal) = decision
-            && matches!(
-                refusal,
-                Refusal::InterruptedRecovery | Refusal::NoClusterToJoin
-            )
-        {
-            let why = refusal.to_string();
+        if let Some(why) = order_failure(decision, waited) {
             return Some(OrderProgress::Failed { why });
         }
 

@@ -496,7 +496,7 @@ fn recovery_order_takes_precedence() {
             ..inputs()
         };
         let decision = decide(&it).unwrap();
-        let course = it.skipped_order_progress(&decision);
+        let course = it.skipped_order_progress(&decision, Duration::ZERO);
         (decision, course)
     };
     let task = "t".to_owned();
@@ -527,9 +527,23 @@ fn recovery_order_takes_precedence() {
         let expected = (Decision::Do(Action::Keep), Some(OrderProgress::Done));
         assert_eq!(of(order, MembershipStatus::Silent, done), expected);
     }
-    let (decision, course) = of(Order::Join, MembershipStatus::Silent, None);
-    assert_eq!(decision, Decision::Refuse(Refusal::NoClusterToJoin));
-    assert!(matches!(course, Some(OrderProgress::Failed { .. })));
+}
+
+#[test]
+fn join_is_reported_as_failed_only_after_the_seed_had_time_to_enter_the_service() {
+    let inputs = StartInputs {
+        data: readable(OnDemand::NotYet, OnDemand::Found(())),
+        instruction: LeaseInstruction::Order(Instruction::new("t", Order::Join)),
+        cluster: MembershipStatus::Silent,
+        is_multi_member: true,
+        ..inputs()
+    };
+    let decision = decide(&inputs).unwrap();
+    assert_eq!(decision, Decision::Wait(Wait::NoClusterToJoin));
+
+    let progress = |seconds| inputs.skipped_order_progress(&decision, Duration::from_secs(seconds));
+    assert_eq!(progress(5), None);
+    assert!(matches!(progress(20), Some(OrderProgress::Failed { .. })));
 }
 
 #[test]
