@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::fixture::{Fixture, codes};
 use super::scripted::{Scripted, SnapshotBehavior};
@@ -133,11 +133,19 @@ async fn sidecar_is_verified_with_the_ca_of_its_pods() {
             .await["status"]
             .clone();
 
-        // The last error is a timeout if the deadline interrupts an attempt.
-        let codes = codes(&status);
-        let is_reported = code.map_or(codes.is_empty(), |code| codes.contains(&code));
-        assert!(is_reported, "{name}: {status:#}");
+        assert_eq!(last_cause(&status), code, "{name}: {status:#}");
     }
+}
+
+/// Returns the code of the last error, apart from the timeout that follows it if the deadline interrupts an attempt.
+fn last_cause(status: &Value) -> Option<&str> {
+    let is_timeout = |error: &Value| {
+        let description = error["description"].as_str().unwrap();
+        description.contains("timed out after")
+    };
+
+    let errors = status["lastErrors"].as_array()?;
+    errors.iter().rfind(|error| !is_timeout(error))?["code"].as_str()
 }
 
 /// Creates a pod with the fields that sidecar discovery reads.
