@@ -73,7 +73,7 @@ async fn get_or_create(leases: &Api<Lease>, request: HostPathUse<'_>) -> Result<
     let reservation = request.reservation();
     match with_timeout("reserve a host path", leases.create(&params, &reservation)).await {
         // Another reconcile has reserved the path meanwhile.
-        Err(error) if error.status() == Some(409) => with_timeout(GET, leases.get(&name)).await,
+        Err(error) if error.is_conflict() => with_timeout(GET, leases.get(&name)).await,
         created => created,
     }
 }

@@ -24,6 +24,11 @@ impl ApiError {
         matches!(self.status(), Some(400 | 403 | 404 | 422))
     }
 
+    /// Returns whether a precondition has failed, or the object to create already exists.
+    pub(crate) fn is_conflict(&self) -> bool {
+        self.status() == Some(409)
+    }
+
     /// Returns the HTTP status code, if the API server responded.
     pub(crate) fn status(&self) -> Option<u16> {
         let Self::Kube { source, .. } = self else {

@@ -51,7 +51,7 @@ impl Next {
     ) -> Self {
         match result {
             Ok(next) => next,
-            Err(error) if error.status() == Some(409) => {
+            Err(error) if error.is_conflict() => {
                 tracing::debug!(%error, name = key.name, "write conflict; retrying");
                 Self::RequeueAfter(Duration::ZERO)
             }

@@ -278,7 +278,7 @@ impl Context {
                     .await;
                 Ok(Next::AwaitChange)
             }
-            Err(error) if error.status() == Some(409) => Ok(Next::RequeueAfter(RECHECK_AFTER)),
+            Err(error) if error.is_conflict() => Ok(Next::RequeueAfter(RECHECK_AFTER)),
             Err(error) if error.status().is_some_and(|it| it < 500 && it != 429) => {
                 let why = TaskFailure::JobNotCreated(error.to_string());
                 self.job_not_created(key, etcd, of, why).await

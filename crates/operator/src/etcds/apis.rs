@@ -472,7 +472,7 @@ impl Apis {
             ..PostParams::default()
         };
         match with_timeout("create the EtcdOpsTask", api.create(&params, task)).await {
-            Err(error) if error.status() == Some(409) => Ok(()),
+            Err(error) if error.is_conflict() => Ok(()),
             created => created.map(drop),
         }
     }

@@ -42,7 +42,7 @@ impl From<StateError> for ReconcileError {
 impl ReconcileError {
     /// Returns whether an object changed between the read and the write.
     pub(super) fn is_conflict(&self) -> bool {
-        matches!(self, Self::Api(error) if error.status() == Some(409))
+        matches!(self, Self::Api(error) if error.is_conflict())
             || matches!(self, Self::Outdated(_) | Self::State(StateError::Outdated))
     }
 

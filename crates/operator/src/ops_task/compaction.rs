@@ -61,7 +61,7 @@ impl Operation for Work<'_> {
                 match created {
                     Ok(_) => {}
                     // The Job was created concurrently. The next iteration checks its owner.
-                    Err(error) if error.status() == Some(409) => {}
+                    Err(error) if error.is_conflict() => {}
                     Err(error) => return Err(unknown(error)),
                 }
             }

@@ -102,7 +102,7 @@ pub(super) async fn reconcile(context: &Context<impl Executor>, key: &ObjectKey)
     };
     match try_reconcile(&object, context).await {
         // An immediate retry would use the same stale object. The watch delivers the new version.
-        Err(error) if error.status() == Some(409) => Next::Failed,
+        Err(error) if error.is_conflict() => Next::Failed,
         result => Next::of(result, key, "task reconcile failed"),
     }
 }

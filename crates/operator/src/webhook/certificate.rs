@@ -120,7 +120,7 @@ impl CertificateRenewer {
         loop {
             let wait = match self.reconcile().await {
                 Ok(wait) => wait.min(RESYNC_INTERVAL),
-                Err(RenewalError::Api(error)) if error.status() == Some(409) => {
+                Err(RenewalError::Api(error)) if error.is_conflict() => {
                     tracing::debug!(%error, "another replica updated the webhook certificate first");
                     REQUEUE_AFTER_WRITE
                 }

@@ -95,6 +95,20 @@ impl MemberResources {
         self.progress(task) == Some(&OrderProgress::Done)
     }
 
+    /// Returns whether the member has followed the instruction of `task` to join.
+    pub(super) fn has_joined(&self, task: &str) -> bool {
+        let order = self
+            .instruction_of(task)
+            .map(|instruction| instruction.order);
+        order == Some(Order::Join) && self.has_completed_order(task)
+    }
+
+    /// Returns the UID of the task whose instruction to join the member has followed.
+    pub fn joined_for(&self) -> Option<&str> {
+        let task = self.instruction.as_ref()?.task.as_str();
+        self.has_joined(task).then_some(task)
+    }
+
     /// Returns the data that the sidecar reports while it holds for `task`.
     pub fn reported_data(&self, task: &str) -> Option<&MemberData> {
         match &self.report_for(task)?.progress {

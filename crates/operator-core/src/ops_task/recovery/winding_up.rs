@@ -58,11 +58,10 @@ fn complete_joins(cluster: &RecoveryCluster<'_>, removal: ClaimRemoval) -> WindU
         };
         let is_seed = member.seed_order(task).is_some();
         let is_on_hold = instruction.order == Order::Hold;
-        let has_joined = instruction.order == Order::Join && member.has_completed_order(task);
 
         // A pending join instruction is kept, because its member needs it whenever it starts. The Etcd's reconcile
         // removes it afterwards.
-        if is_seed || has_joined {
+        if is_seed || member.has_joined(task) {
             instructions.insert(name.clone(), None);
         } else if is_on_hold && member.is_being_replaced(task) {
             is_replacing = true;

@@ -303,7 +303,7 @@ pub(crate) async fn sync_one(
     let applied = apis.apply(namespace, kind, name, rendered, uid.as_deref());
     match applied.await {
         Ok(()) => Ok(None),
-        Err(error) if is_conditional && error.status() == Some(409) => Err(Outdated),
+        Err(error) if is_conditional && error.is_conflict() => Err(Outdated),
         Err(error) => failed(error.to_string()),
     }
 }

@@ -4,9 +4,8 @@
 //! instruction would only make a later empty volume wait for a cluster, instead of restoring the backup.
 
 use druid_operator_core::etcds::sharing::Role;
-use druid_operator_core::ops_task::{Stage, Task};
-use druid_sidecar_core::fence::unfollowed_order;
-use druid_sidecar_core::recovery::{Instruction, Order};
+use druid_operator_core::ops_task::{MemberResources, Stage, Task};
+use druid_sidecar_core::recovery::Instruction;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use kube::api::ApiResource;
@@ -14,8 +13,6 @@ use kube::api::ApiResource;
 use crate::etcds::apis::Apis;
 use crate::etcds::observe::view::EtcdView;
 use crate::request::ApiError;
-
-const CONFLICT: u16 = 409;
 
 pub(crate) async fn remove_followed_joins(
     apis: &Apis,
@@ -30,19 +27,18 @@ pub(crate) async fn remove_followed_joins(
 
     // A running task would repeat its instruction.
     let tasks = apis.tasks(&view.key.namespace).await?;
-    for (lease, instruction) in followed {
-        if !is_running(&tasks, &instruction.task) {
+    for (lease, task) in followed {
+        if !is_running(&tasks, &task) {
             remove_instruction(apis, view, lease).await?;
         }
     }
     Ok(())
 }
 
-fn followed_join(lease: &Lease) -> Option<(&Lease, Instruction)> {
-    let instruction = Instruction::in_annotations(Some(lease.annotations())).ok()??;
-    let is_followed = unfollowed_order(&serde_json::to_value(lease).ok()?).is_none();
-
-    (instruction.order == Order::Join && is_followed).then_some((lease, instruction))
+/// Returns the Lease and the UID of the task, if the member has followed that task's instruction to join.
+fn followed_join(lease: &Lease) -> Option<(&Lease, String)> {
+    let member = MemberResources::from_objects(None, None, Some(lease));
+    Some((lease, member.joined_for()?.to_owned()))
 }
 
 fn is_running(tasks: &[Task], uid: &str) -> bool {
@@ -65,7 +61,7 @@ async fn remove_instruction(
         .change(&view.key.namespace, &kind, &name, &removal)
         .await
     {
-        Err(error) if error.status() == Some(CONFLICT) => Ok(()),
+        Err(error) if error.is_conflict() => Ok(()),
         result => result,
     }
 }
