@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use druid_common::output;
 use druid_etcd::{self as etcd, Client, Endpoint};
 use druid_util::lines::Line;
 use rand::rngs::SmallRng;
@@ -70,24 +71,25 @@ const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwx
 /// Performs the writes and prints the throughput.
 pub async fn run(args: Args) -> ExitCode {
     let began = Instant::now();
-    let (words, code) = match write_all(&args).await {
-        Ok(revision) => {
-            let seconds = began.elapsed().as_secs_f64();
-            #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
-            let rate = args.puts as f64 / seconds;
-            (
-                format!(
-                    "{} writes in {seconds:.2} s, {rate:.0} a second, revision {revision}",
-                    args.puts
-                ),
-                ExitCode::SUCCESS,
-            )
+    let revision = match write_all(&args).await {
+        Ok(revision) => revision,
+        Err(error) => {
+            output::eprint_line(format_args!("druid bulk: {error}"));
+            return ExitCode::FAILURE;
         }
-        Err(error) => (format!("druid bulk: {error}"), ExitCode::FAILURE),
     };
+
+    let seconds = began.elapsed().as_secs_f64();
+    #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
+    let rate = args.puts as f64 / seconds;
+    let summary = format!(
+        "{} writes in {seconds:.2} s, {rate:.0} a second, revision {revision}",
+        args.puts
+    );
+
     // If stdout is closed, the exit code still reports the result.
-    let _ = druid_common::output::say(Line::new(words));
-    code
+    let _ = output::say(Line::new(summary));
+    ExitCode::SUCCESS
 }
 
 async fn write_all(args: &Args) -> Result<i64, BulkError> {

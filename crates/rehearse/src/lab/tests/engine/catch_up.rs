@@ -6,7 +6,7 @@ use tokio::task::JoinSet;
 use super::*;
 use crate::lab::tests::{V35, until};
 
-/// A leader with etcd's default truncates its raft log to 5,000 entries within this many.
+/// More than the 5,000 entries that etcd keeps for a lagging member by default, and fewer than druid's default.
 const MISSED_WRITES: usize = 12_000;
 const WRITERS: usize = 100;
 
