@@ -175,6 +175,13 @@ pub fn decide<'a>(inputs: &CopyTaskInputs<'a>, now: Timestamp) -> Decision<'a> {
         return Decision::of(Some(Act::AddFinalizer));
     }
     let (act, problem) = next_action(inputs);
+
+    // An error stays until the Job exists. Otherwise each retry of a refused creation would clear it for a moment.
+    let status = task.status.as_ref();
+    let has_error = status.is_some_and(|status| status.last_error.is_some());
+    if has_error && matches!(act, Some(Act::CreateJob(_))) {
+        return Decision::of(act);
+    }
     decision(task, inputs.job, problem.as_ref(), act, now)
 }
 

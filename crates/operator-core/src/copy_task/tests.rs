@@ -251,7 +251,8 @@ fn missing_secret_is_reported_until_it_exists() {
         let again = (Value::Null, None, "Retry".to_owned());
         assert_eq!(decided(&both(&status), &["from"], &JobState::None), again);
         let there = decided(&both(&status), &["from", "to"], &JobState::None);
-        assert_eq!(there, (seen(), None, "CreateJob copy-worker".to_owned()));
+        assert_eq!(there.2, "CreateJob copy-worker");
+        assert_eq!(decided(&both(&status), &[], &runs()).0, seen());
     }
 }
 
@@ -316,6 +317,16 @@ fn foreign_job_is_reported_and_kept() {
     assert_eq!(no.act, Some(Act::Retry));
     let error = no.status.unwrap().last_error.unwrap();
     assert_eq!(error, "cannot create the copy Job: no room (403)");
+}
+
+#[test]
+fn refusal_stays_in_the_status_while_the_creation_is_retried() {
+    let refusal = refused(&local(&Value::Null), "no room (403)".to_owned(), at(0));
+    let task = local(&json!(refusal.status));
+
+    let retry = (Value::Null, None, "CreateJob copy-worker".to_owned());
+    assert_eq!(decided(&task, &[], &JobState::None), retry);
+    assert_eq!(decided(&task, &[], &runs()).0, seen());
 }
 
 #[test]
