@@ -46,7 +46,10 @@ impl PodBlocker {
             .message
             .as_ref()
             .or(unscheduled.reason.as_ref())?;
-        Some(Self::Unschedulable(Line::new(reason).into()))
+        // The scheduler ends its message with a period, and the remedy follows after a colon.
+        Some(Self::Unschedulable(
+            Line::new(reason.trim_end_matches('.')).into(),
+        ))
     }
 
     /// Explains a missing pod, if the last attempt to create it has failed. `events` are those of its controller.

@@ -214,6 +214,13 @@ pub enum Refusal {
          for a quorum, or, if they are lost, run kubectl druid recover"
     )]
     NoQuorum { why: String },
+    /// A new Etcd and one that was recreated without its volumes look the same, so the message has a remedy for each.
+    #[error(
+        "the store prefix already has backups, but this member has no usable data ({why}) and reaches no cluster \
+         with a quorum; for a new cluster, set spec.backup.store.prefix to an unused prefix; to continue the \
+         existing cluster, start enough other members for a quorum, or, if they are lost, run kubectl druid recover"
+    )]
+    PrefixInUse { why: String },
     /// An interrupted recovery order cannot be completed, because that would create a second cluster.
     #[error(
         "a recovery started to convert this member into a single-member cluster, but its cluster now responds; \

@@ -29,20 +29,17 @@ pub(super) fn restore_backup(inputs: &StartInputs) -> RuleResult {
 }
 
 fn refuse_restore_with_peers(inputs: &StartInputs) -> RuleResult {
-    let defect = match assess_data(inputs)? {
+    let why = match assess_data(inputs)? {
         DataCondition::Unusable(defect) => defect.to_string(),
         // `keep_intact_data` has decided these cases.
         DataCondition::Usable | DataCondition::Undecidable(_) => String::new(),
     };
 
-    let why = if inputs.run_history == RunHistory::Before {
-        defect
+    if inputs.run_history == RunHistory::Before {
+        refuse(Refusal::NoQuorum { why })
     } else {
-        format!(
-            "{defect}; its store prefix already has backups, and a new cluster needs an unused prefix"
-        )
-    };
-    refuse(Refusal::NoQuorum { why })
+        refuse(Refusal::PrefixInUse { why })
+    }
 }
 
 /// Starts a single member empty if its data is lost and disposable: see [`crate::data_loss`].

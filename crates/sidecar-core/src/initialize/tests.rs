@@ -454,13 +454,30 @@ fn multi_member_decisions() {
 }
 
 #[test]
+fn new_member_on_a_used_prefix_names_both_remedies() {
+    let next = one_of_three(
+        LocalData::Absent,
+        StoreState::Holds(revision(60)),
+        MembershipStatus::Silent,
+        RunHistory::Never,
+    );
+    let Ok(Decision::Refuse(refusal)) = next else {
+        panic!("{next:?}");
+    };
+
+    let message = refusal.to_string();
+    assert!(message.contains("spec.backup.store.prefix"), "{message}");
+    assert!(message.contains("kubectl druid recover"), "{message}");
+}
+
+#[test]
 fn member_without_data_or_quorum_does_not_bootstrap() {
     let (of, silent) = (one_of_three, MembershipStatus::Silent);
     for (data, store, ran) in [
         (
             LocalData::Absent,
             StoreState::Holds(revision(60)),
-            RunHistory::Never,
+            RunHistory::Before,
         ),
         (LocalData::Absent, StoreState::None, RunHistory::Before),
         (
