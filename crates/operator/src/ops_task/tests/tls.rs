@@ -36,7 +36,7 @@ fn certificates(directory: &Path, name: &str) -> (String, [PathBuf; 2]) {
     (pem, [cert, private])
 }
 
-async fn stateful_set(fixture: &Fixture, volumes: serde_json::Value) {
+async fn stateful_set(fixture: &Fixture, volumes: Value) {
     let object: StatefulSet = serde_json::from_value(json!({
         "metadata": { "name": "main" },
         "spec": {
