@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::assessment::{Assessment, Backup, Evidence, Explanation, RunningTask, Timing, assess};
+use crate::assessment::{Assessment, Backup, Evidence, RunningTask, Timing, assess};
 use crate::leases::{LeaseClocks, MemberLease, Thresholds};
 use crate::ops_task::{self, Task};
 use crate::pods::{PodFacts, PodProblem};
@@ -100,13 +100,6 @@ impl Assessed {
 
     pub fn lease(&self, member: &MemberName) -> Option<&MemberLease> {
         self.leases.as_ref()?.get(member)
-    }
-
-    /// Returns whether a restore or a recovery has stopped members.
-    pub fn is_cluster_restarting(&self) -> bool {
-        let absent = self.assessment.absent_members();
-        let mut explanations = absent.filter_map(|member| member.explanation.as_ref());
-        explanations.any(Explanation::restarts_cluster)
     }
 }
 

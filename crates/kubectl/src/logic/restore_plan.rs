@@ -384,7 +384,7 @@ fn commands(etcd: &Etcd, verdict: Restorability) -> Vec<Act> {
         ));
     } else if verdict != Restorability::Action {
         acts.push(only(
-            "no command needed: a single member restores this backup automatically when it starts without usable data",
+            "no command needed: a single member restores its backup automatically when it starts without usable data",
         ));
     }
     if let Some(mut store) = address(etcd) {

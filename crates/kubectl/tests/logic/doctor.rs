@@ -20,6 +20,7 @@ use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::initialize::LocalData;
 use druid_sidecar_core::initialize::Wait;
 use druid_sidecar_core::lease::annotate;
+use druid_sidecar_core::recovery::{INSTRUCTION, Instruction, Order, OrderProgress, REPORT};
 use druid_sidecar_core::replaced_objects::Mismatch;
 use druid_upgrade::etcd::cluster::{
     Alarm, AlarmKind, Answer, Answered, ClusterState, Listed, Status,
@@ -927,6 +928,21 @@ fn recovery(state_word: &str) -> Lookup<Vec<druid_api::EtcdOpsTask>> {
     let mut task = task("main-recover-x", 60, &config, &state(state_word, "R"));
     task["metadata"]["uid"] = json!("t");
     found(json!([task]))
+}
+
+#[test]
+fn followed_instruction_to_join_needs_no_action() {
+    let join = Instruction::new("t", Order::Join);
+    let report = json!(join.report(OrderProgress::Done)).to_string();
+    let mut all = leases([3, 5, 8], 41);
+    all[1]["metadata"]["annotations"] = json!({ INSTRUCTION: join.to_text(), REPORT: report });
+
+    let seen = DoctorInputs {
+        leases: found(all),
+        tasks: recovery("Succeeded"),
+        ..healthy()
+    };
+    assert_eq!(codes(&diagnose(&seen, now())), [""; 0]);
 }
 
 #[test]

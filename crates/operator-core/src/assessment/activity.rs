@@ -81,11 +81,6 @@ impl Explanation {
     pub(super) fn plans_outage(&self) -> bool {
         !matches!(self, Self::Recovery { .. } | Self::Replacement { .. })
     }
-
-    /// Returns whether the activity stops all members, and then starts them one at a time.
-    pub fn restarts_cluster(&self) -> bool {
-        matches!(self, Self::Restore { .. } | Self::Recovery { .. })
-    }
 }
 
 /// Completes the sentence "… is not serving, because".

@@ -3,16 +3,20 @@
 use druid_api::EtcdStatus;
 use druid_api::conditions::{self, Kind};
 use druid_operator_core::assessed::Assessed;
-use druid_operator_core::assessment::{Explanation, Member, MemberReason, Service};
+use druid_operator_core::assessment::{Explanation, Member, MemberReason, Service, Timing};
 use druid_operator_core::etcds::sharing::Role;
+use druid_operator_core::leases::{Freshness, Thresholds};
 use druid_operator_core::pods::PodProblem;
 use druid_operator_core::status::{Lookup, not_started, recommends_recovery};
 use druid_upgrade::etcd::cluster::Answered;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use super::finding::{AbsentPod, EvidenceSource, Finding};
 use super::{DoctorInputs, Gap, Report, tasks};
 use crate::logic::age::age;
+
+/// Three heartbeats by default. A sidecar that also fails to respond is reported after this time, before its Lease expires.
+const MAX_SIDECAR_SILENCE: SignedDuration = SignedDuration::from_secs(30);
 
 pub(super) struct Availability<'a> {
     pub(super) observed: &'a DoctorInputs,
@@ -165,9 +169,14 @@ impl Availability<'_> {
 
     /// Returns one note for each activity that explains an absence.
     fn operations(&self) -> Vec<Finding> {
+        // The note says that no action is needed, but new pods may never end an outage that they have not caused.
+        let has_outage = self.outage().is_some();
+        let is_noted =
+            |explanation: &&Explanation| !has_outage || **explanation != Explanation::Start;
+
         let mut groups: Vec<(&Explanation, Vec<String>)> = Vec::new();
         for member in self.members() {
-            let Some(explanation) = &member.explanation else {
+            let Some(explanation) = member.explanation.as_ref().filter(is_noted) else {
                 continue;
             };
             match groups.iter_mut().find(|(known, _)| *known == explanation) {
@@ -257,7 +266,9 @@ impl Availability<'_> {
     /// Reports a ready pod whose sidecar neither responds nor renews its Lease.
     fn unresponsive_sidecar(&self, member: &Member) -> Option<(Finding, EvidenceSource)> {
         let is_silent = self.observed.unasked.contains_key(&member.name);
-        if member.is_absent || !is_silent || !member.reason.is_lease_expired() {
+        let has_stopped_renewing =
+            member.reason.is_lease_expired() || self.has_recent_heartbeat(member) == Some(false);
+        if member.is_absent || !is_silent || !has_stopped_renewing {
             return None;
         }
 
@@ -265,7 +276,7 @@ impl Availability<'_> {
         let mut stored = self.status.members.iter().flatten();
         let stored = stored.find(|stored| stored.name == member.name.0);
         let of_operator = stored.and_then(|stored| MemberReason::parse(&stored.reason));
-        let is_current = |other: &Member| other.reason == MemberReason::LeaseSucceeded;
+        let is_current = |other: &Member| self.has_recent_heartbeat(other) == Some(true);
         let is_confirmed = of_operator.is_some_and(MemberReason::is_lease_expired)
             || self.members().iter().any(is_current);
 
@@ -274,5 +285,17 @@ impl Availability<'_> {
             let evidence = EvidenceSource::Lease(member.name.0.clone());
             (Finding::SidecarUnresponsive { pod }, evidence)
         })
+    }
+
+    /// Returns `None` if the Lease is unreadable, or has never been renewed.
+    fn has_recent_heartbeat(&self, member: &Member) -> Option<bool> {
+        let thresholds = Thresholds {
+            unknown: MAX_SIDECAR_SILENCE,
+            ..Thresholds::default()
+        };
+
+        let lease = self.assessed.lease(&member.name)?;
+        let freshness = lease.freshness(thresholds, &mut Timing::at(self.now))?;
+        Some(freshness == Freshness::Current)
     }
 }

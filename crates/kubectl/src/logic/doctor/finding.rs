@@ -132,6 +132,9 @@ pub enum Finding {
     /// Two members cannot reach each other. Both serve through the leader, but the loss of the leader can cost the quorum.
     #[error("{0}")]
     LinkDown(String),
+    /// Two members do not reach each other yet, and a pod is new. This is a note, and becomes `LinkDown` after 45 s.
+    #[error("{0}")]
+    LinkSettling(String),
     /// A sidecar cannot reach the Kubernetes API server. It cannot renew its Lease, and a new member does not start.
     #[error("the sidecar of {} cannot reach the API server: {why}", members.join(", "))]
     ApiServerUnreachable { members: Vec<String>, why: String },
@@ -314,7 +317,7 @@ pub enum Finding {
     PodNotReady(AbsentPod),
     /// A sidecar neither responds nor renews its Lease. No snapshots are taken while its member is the leader.
     #[error(
-        "the sidecar in pod {pod} does not respond, and its Lease has expired; no snapshots are taken while its member is \
+        "the sidecar in pod {pod} neither responds nor renews its Lease; no snapshots are taken while its member is \
          the leader"
     )]
     SidecarUnresponsive { pod: String },
@@ -513,6 +516,7 @@ impl Finding {
             Self::DataLost { .. } => "DataLost",
             Self::CorruptDataReplaced { .. } => "CorruptDataReplaced",
             Self::LinkDown(_) => "LinkDown",
+            Self::LinkSettling(_) => "LinkSettling",
             Self::ApiServerUnreachable { .. } => "APIServerUnreachable",
             Self::DatabaseFull(_) => "DatabaseFull",
             Self::RestoreTestFailed(_) => "RestoreTestFailed",
@@ -689,6 +693,7 @@ impl Finding {
                 is_harmless: true, ..
             }
             | Self::OperationInProgress { .. }
+            | Self::LinkSettling(_)
             | Self::CrdPrunesFields(_)
             | Self::ClusterShared(_)
             | Self::Deleting

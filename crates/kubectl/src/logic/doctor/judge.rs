@@ -67,6 +67,11 @@ impl Subject<'_> {
         let is_young = created.is_some_and(|at| self.now.duration_since(at) <= MAX_UNPROCESSED_AGE);
         is_young && !self.latest.has_written_status()
     }
+
+    /// Returns whether the user has requested members, but the spec in effect still has none.
+    fn is_resumption_pending(&self) -> bool {
+        self.in_effect.spec.replicas.0 == 0 && self.latest.spec.replicas.0 > 0
+    }
 }
 
 pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
@@ -201,6 +206,9 @@ impl Judge {
         self.operator(subject);
         if let Some(assessed) = subject.assessed {
             self.running_members(subject, assessed);
+        } else if subject.is_resumption_pending() {
+            let why = "no member serves clients until the operator has resumed the Etcd";
+            self.gap("client requests", why);
         }
         self.found
             .extend(data_loss::findings(&observed.leases, now));
@@ -272,7 +280,7 @@ impl Judge {
         self.found.extend(network::unreachable_api_server(observed));
 
         // A restore or a recovery holds the members, and its task reports its own failures.
-        if !assessed.is_cluster_restarting() {
+        if tasks::running_recovery(&report.tasks).is_none() {
             self.found.extend(member_not_started(status));
         }
         self.check_conditions(status, &reports, &report.cluster.alarms);
@@ -287,7 +295,8 @@ impl Judge {
         self.found.extend(availability.findings());
         self.gaps.extend(availability.gaps());
         self.cluster(status, report);
-        self.found.extend(network::broken_link(observed, status));
+        self.found
+            .extend(network::broken_link(observed, status, now));
     }
 
     fn check_secrets(&mut self, observed: &DoctorInputs, now: Timestamp) {

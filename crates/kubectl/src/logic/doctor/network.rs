@@ -3,21 +3,46 @@
 use druid_api::EtcdStatus;
 use druid_api::conditions::{self, Kind};
 use druid_operator_core::leases::link_probes;
+use druid_operator_core::pods::is_new;
 use druid_operator_core::status::Lookup;
 use druid_upgrade::etcd::cluster::ClusterState;
+use jiff::Timestamp;
 
 use super::DoctorInputs;
 use super::finding::{EvidenceSource, Finding};
 use super::members::live_state;
 
-/// The operator's condition counts only if the members' own reports are incomplete, because it is older.
+/// A new pod explains a broken link: its peers can have its previous address, and the sidecars' last probes can predate it.
 pub(super) fn broken_link(
     observed: &DoctorInputs,
     status: &EtcdStatus,
+    now: Timestamp,
 ) -> Option<(Finding, EvidenceSource)> {
+    let (links, evidence) = describe_broken_links(observed, status)?;
+
+    let finding = if has_new_pod(observed, now) {
+        Finding::LinkSettling(links)
+    } else {
+        Finding::LinkDown(links)
+    };
+    Some((finding, evidence))
+}
+
+fn has_new_pod(observed: &DoctorInputs, now: Timestamp) -> bool {
+    match &observed.pods {
+        Lookup::Found(pods) => pods.iter().any(|pod| is_new(pod, now)),
+        Lookup::Missing | Lookup::Unknown(_) => false,
+    }
+}
+
+/// The operator's condition counts only if the members' own reports are incomplete, because it is older.
+fn describe_broken_links(
+    observed: &DoctorInputs,
+    status: &EtcdStatus,
+) -> Option<(String, EvidenceSource)> {
     if let Some(live) = live_state(observed) {
         if let Some(links) = with_sidecar_reports(live, observed).describe_broken_links() {
-            return Some((Finding::LinkDown(links), EvidenceSource::Answers));
+            return Some((links, EvidenceSource::Answers));
         }
         if live.answers().all(|(_, it)| it.active_peers.is_some()) {
             return None;
@@ -26,7 +51,7 @@ pub(super) fn broken_link(
 
     let condition = conditions::find(status, Kind::MembersConnected)?;
     let evidence = EvidenceSource::condition(Kind::MembersConnected, condition);
-    Some((Finding::LinkDown(condition.message.clone()), evidence))
+    Some((condition.message.clone(), evidence))
 }
 
 fn with_sidecar_reports(live: &ClusterState, observed: &DoctorInputs) -> ClusterState {

@@ -1,6 +1,7 @@
 //! Checks the recovery instructions in member Leases, and whether their tasks are still running.
 
 use druid_api::EtcdOpsTask;
+use druid_operator_core::ops_task::MemberResources;
 use druid_operator_core::status::Lookup;
 use druid_sidecar_core::recovery::Instruction;
 use druid_upgrade::etcd::cluster::Answered;
@@ -18,6 +19,12 @@ pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, EvidenceSource)>
     let mut leases: Vec<_> = leases.iter().collect();
     leases.sort_by_key(|it| it.metadata.name.clone());
     for lease in leases {
+        // The operator removes an instruction to join once the member has followed it, which is just after the task's end.
+        let resources = MemberResources::from_objects(None, None, Some(lease));
+        if resources.joined_for().is_some() {
+            continue;
+        }
+
         let member = lease.metadata.name.clone().unwrap_or_default();
         let finding = match Instruction::in_annotations(lease.metadata.annotations.as_ref()) {
             Ok(None) => continue,

@@ -133,9 +133,9 @@ impl Target<'_> {
         format!("{}  # {field}", command.replace("  ", " "))
     }
 
-    fn reconciliation(self, verb: &str) -> Vec<Act> {
+    fn reconciliation(self, say: &str, verb: &str) -> Vec<Act> {
         let command = self.druid(&format!("reconciliation {verb}"), "");
-        vec![run("reconcile the spec", command)]
+        vec![run(say, command)]
     }
 
     fn data_lost(self) -> Vec<Act> {
@@ -759,10 +759,11 @@ impl Finding {
             Self::NoPodReady => vec![run("find the cause", of.describe(&format!("-l {}={}", names::PART_OF, of.name))), run("if the pods run, read the logs of their sidecars", of.sidecar_logs())],
             Self::ClusterShared(_) => vec![only(MOVE_REMEDY)],
             Self::Deleting => vec![only("if the deletion does not complete, check that the operator is running")],
-            Self::Suspended => of.reconciliation("resume"),
-            Self::NotReconciled => of.reconciliation("trigger"),
+            Self::Suspended => of.reconciliation("reconcile the spec", "resume"),
+            Self::NotReconciled => of.reconciliation("unless the operator reconciles automatically, request it", "trigger"),
             Self::DataLost { .. } => of.data_lost(),
             Self::CorruptDataReplaced { .. } => of.corrupt_data_replaced(),
+            Self::LinkSettling(_) => vec![only("no action needed yet: the link to a new pod can take 45 s to come up")],
             Self::LinkDown(_) => vec![run(LINK_REMEDY, of.kubectl("get networkpolicies"))],
             Self::ApiServerUnreachable { .. } => vec![run(EGRESS_REMEDY, of.kubectl("get networkpolicies"))],
             Self::NoStore => vec![run("configure a backup store", of.edit("spec.backup.store", "edit"))],

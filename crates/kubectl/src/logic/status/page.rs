@@ -109,7 +109,7 @@ impl StatusReport {
                 format!("yes, at revision {revision}")
             }
             (Answered::Known(true), Answered::Unknown(why)) => {
-                format!("yes, according to the pods and Leases; {why}")
+                format!("yes, according to the Kubernetes objects; {why}")
             }
             (Answered::Known(false), _) => "lost".to_owned(),
             (Answered::Unknown(why), _) => format!("unknown: {why}"),

@@ -94,6 +94,47 @@ fn resumed_etcd_is_neither_healthy_nor_a_problem_until_it_serves() {
 }
 
 #[test]
+fn etcd_is_not_healthy_before_the_operator_has_seen_its_resumption() {
+    let mut etcd = etcd();
+    etcd["status"]["observedSpec"] = etcd["spec"].clone();
+    etcd["status"]["observedSpec"]["replicas"] = json!(0);
+    etcd["metadata"]["generation"] = json!(4);
+
+    assert_eq!(report(etcd, &[]).verdict, OverallHealth::Unknown);
+}
+
+#[test]
+fn new_pods_are_no_reason_to_wait_during_a_quorum_loss() {
+    let seen = DoctorInputs {
+        etcd: reconciling().into(),
+        pods: found(json!([
+            unready(0, 500, 60),
+            unready(1, 5, 5),
+            unready(2, 5, 5)
+        ])),
+        leases: found(leases([9000; 3], 10)),
+        ..healthy()
+    };
+    assert_eq!(codes(&diagnose(&seen, now())), ["QuorumLost"]);
+}
+
+#[test]
+fn hold_of_a_running_recovery_is_no_start_problem() {
+    let mut etcd = etcd();
+    let message = "At least one member is not ready: main-2: this member is on hold";
+    etcd["status"]["conditions"][0] =
+        condition("AllMembersReady", "False", "NotAllMembersReady", message);
+
+    // The member has just started to serve, and the status does not show that yet.
+    let seen = DoctorInputs {
+        etcd: etcd.into(),
+        tasks: recovery("InProgress"),
+        ..healthy()
+    };
+    assert!(!codes(&diagnose(&seen, now())).contains(&"MemberNotStarted"));
+}
+
+#[test]
 fn oom_kill_is_named_with_the_limit_to_raise() {
     for (container, code, field) in [
         ("etcd", "MemberDown", "spec.etcd.resources"),
@@ -192,6 +233,26 @@ fn hung_sidecar_is_named_before_the_old_backup() {
     let report = diagnose(&seen, now());
     assert_eq!(codes(&report), ["SidecarUnresponsive", "BackupOld"]);
     assert_eq!(commands(&report)[1], "kubectl delete pod main-0 -n shoot");
+}
+
+#[test]
+fn hung_sidecar_is_named_before_its_lease_expires() {
+    for (ages, is_named) in [
+        ([25, 5, 8], false),
+        ([35, 5, 8], true),
+        // This machine's clock is ahead.
+        ([35, 36, 38], false),
+    ] {
+        let seen = DoctorInputs {
+            leases: found(leases(ages, 41)),
+            unasked: [(name(0), "no response within 8 s".to_owned())].into(),
+            ..healthy()
+        };
+
+        let report = diagnose(&seen, now());
+        let codes = codes(&report);
+        assert_eq!(codes.contains(&"SidecarUnresponsive"), is_named, "{ages:?}");
+    }
 }
 
 #[test]

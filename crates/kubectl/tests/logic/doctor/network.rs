@@ -32,6 +32,25 @@ fn broken_link_is_named_although_all_members_serve() {
 }
 
 #[test]
+fn broken_link_needs_no_action_while_a_pod_is_new() {
+    for (ready_for, code, verdict) in [
+        (44, "LinkSettling", OverallHealth::Healthy),
+        (45, "LinkDown", OverallHealth::Action),
+    ] {
+        let mut replaced = pod(2);
+        replaced["status"]["conditions"][0]["lastTransitionTime"] = json!(ago(ready_for));
+        let seen = DoctorInputs {
+            pods: found(json!([pod(0), pod(1), replaced])),
+            live: Some(responses(false)),
+            ..healthy()
+        };
+
+        let report = diagnose(&seen, now());
+        assert_eq!((codes(&report), report.verdict), (vec![code], verdict));
+    }
+}
+
+#[test]
 fn sidecars_reveal_a_broken_link_that_etcd_has_not_noticed() {
     let mut leases = leases([3, 5, 8], 41);
     for (lease, id) in leases.as_array_mut().unwrap().iter_mut().zip(1..=3) {
