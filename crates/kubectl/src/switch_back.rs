@@ -99,7 +99,7 @@ async fn check(
         });
 
         let mut check = EtcdCheck::of(&etcd, set, &tasks);
-        check.check_admission(&admission::check(cluster, &etcd, set).await);
+        check.check_admission(&admission::check(cluster, &etcd, set).await, targets);
         check
     });
     Ok(stream::iter(checks)

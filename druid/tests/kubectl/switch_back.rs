@@ -85,7 +85,7 @@ async fn a_namespace_that_denies_the_pods_of_etcd_druid_blocks_the_switch() {
         !check("-A").output().unwrap().status.success()
     });
     assert!(ends(check("-A"), 1).contains("violates PodSecurity"));
-    assert!(ends(check("main"), 1).contains("blocker: the namespace denies"));
+    assert!(ends(check("main"), 0).contains("warning: the namespace denies"));
 
     // A policy that denies druid's pod too proves nothing about etcd-druid's.
     patch_stateful_set(

@@ -82,16 +82,25 @@ impl EtcdCheck {
         check
     }
 
-    pub fn check_admission(&mut self, admission: &PodAdmission) {
+    /// A denial blocks the replacement of the operator, which only a check of all Etcds permits. A run for selected Etcds
+    /// permits nothing, so it warns and still prepares them: the policy can then stay strict until just before the switch.
+    pub fn check_admission(&mut self, admission: &PodAdmission, targets: &Targets) {
         match admission {
             PodAdmission::Admitted => {}
             PodAdmission::Unknown(why) => self.warnings.push(format!(
                 "cannot check whether the namespace admits etcd-druid's pods: {why}"
             )),
-            PodAdmission::Denied(why) => self.blockers.push(format!(
-                "the namespace denies etcd-druid's pods, so a replaced member would stay down: {why}; relax that \
-                 policy before you replace the operator, for example to the Pod Security level baseline"
-            )),
+            PodAdmission::Denied(why) => {
+                let message = format!(
+                    "the namespace denies etcd-druid's pods, so a replaced member would stay down: {why}; relax that \
+                     policy before you replace the operator, for example to the Pod Security level baseline"
+                );
+                if selects_all_etcds(targets) {
+                    self.blockers.push(message);
+                } else {
+                    self.warnings.push(message);
+                }
+            }
         }
     }
 
