@@ -296,7 +296,7 @@ impl Judge {
         self.gaps.extend(availability.gaps());
         self.cluster(status, report);
         self.found
-            .extend(network::broken_link(observed, status, now));
+            .extend(network::broken_link(observed, status, assessed, now));
     }
 
     fn check_secrets(&mut self, observed: &DoctorInputs, now: Timestamp) {

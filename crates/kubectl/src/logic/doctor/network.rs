@@ -2,11 +2,14 @@
 
 use druid_api::EtcdStatus;
 use druid_api::conditions::{self, Kind};
+use druid_operator_core::assessed::Assessed;
 use druid_operator_core::leases::link_probes;
 use druid_operator_core::pods::is_new;
 use druid_operator_core::status::Lookup;
 use druid_upgrade::etcd::cluster::ClusterState;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kube_core::ResourceExt as _;
 
 use super::DoctorInputs;
 use super::finding::{EvidenceSource, Finding};
@@ -16,11 +19,12 @@ use super::members::live_state;
 pub(super) fn broken_link(
     observed: &DoctorInputs,
     status: &EtcdStatus,
+    assessed: &Assessed,
     now: Timestamp,
 ) -> Option<(Finding, EvidenceSource)> {
     let (links, evidence) = describe_broken_links(observed, status)?;
 
-    let finding = if has_new_pod(observed, now) {
+    let finding = if has_new_member_pod(observed, assessed, now) {
         Finding::LinkSettling(links)
     } else {
         Finding::LinkDown(links)
@@ -28,11 +32,14 @@ pub(super) fn broken_link(
     Some((finding, evidence))
 }
 
-fn has_new_pod(observed: &DoctorInputs, now: Timestamp) -> bool {
-    match &observed.pods {
-        Lookup::Found(pods) => pods.iter().any(|pod| is_new(pod, now)),
-        Lookup::Missing | Lookup::Unknown(_) => false,
-    }
+/// The observed pods include those of Jobs and queries, which explain no link.
+fn has_new_member_pod(observed: &DoctorInputs, assessed: &Assessed, now: Timestamp) -> bool {
+    let Lookup::Found(pods) = &observed.pods else {
+        return false;
+    };
+
+    let is_member = |pod: &Pod| assessed.pod(&pod.name_any()).is_some();
+    pods.iter().any(|pod| is_member(pod) && is_new(pod, now))
 }
 
 /// The operator's condition counts only if the members' own reports are incomplete, because it is older.

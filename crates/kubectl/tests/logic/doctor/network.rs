@@ -51,6 +51,20 @@ fn broken_link_needs_no_action_while_a_pod_is_new() {
 }
 
 #[test]
+fn new_pod_of_a_job_explains_no_broken_link() {
+    let mut job = pod(3);
+    job["metadata"]["name"] = json!("main-compactor-x");
+    job["status"]["conditions"][0]["lastTransitionTime"] = json!(ago(5));
+    let seen = DoctorInputs {
+        pods: found(json!([pod(0), pod(1), pod(2), job])),
+        live: Some(responses(false)),
+        ..healthy()
+    };
+
+    assert_eq!(codes(&diagnose(&seen, now())), ["LinkDown"]);
+}
+
+#[test]
 fn sidecars_reveal_a_broken_link_that_etcd_has_not_noticed() {
     let mut leases = leases([3, 5, 8], 41);
     for (lease, id) in leases.as_array_mut().unwrap().iter_mut().zip(1..=3) {
