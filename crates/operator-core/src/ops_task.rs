@@ -88,6 +88,10 @@ const GRANT_POLL_INTERVAL: SignedDuration = SignedDuration::from_secs(2);
 /// The delay between the attempts of a task.
 pub const RETRY_BACKOFF: Backoff = Backoff::from_millis(2_000, 16_000);
 
+/// The time before the deadline that a retry needs. A retry with less time would time out, and that error would replace
+/// the cause of the earlier failures.
+const MIN_RETRY_TIME: SignedDuration = SignedDuration::from_secs(2);
+
 /// Other tasks retry until their deadline. Maintenance can be repeated later, and blocks evictions and updates meanwhile.
 const MAX_MAINTENANCE_ATTEMPTS: u32 = 5;
 
@@ -394,9 +398,8 @@ impl Round<'_> {
                 }
                 let has_attempts_left = *attempt < MAX_MAINTENANCE_ATTEMPTS
                     || operation.kind.policy().activity != Activity::Maintenance;
-                let should_retry = failure.is_transient()
-                    && has_attempts_left
-                    && next < later(started, operation.limit);
+                let has_time_left = later(next, MIN_RETRY_TIME) <= later(started, operation.limit);
+                let should_retry = failure.is_transient() && has_attempts_left && has_time_left;
                 Some(if should_retry {
                     let change = Change::retrying(failure, *attempt);
                     Decision {

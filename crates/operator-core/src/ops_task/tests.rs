@@ -505,12 +505,15 @@ fn transient_failure_is_retried_until_the_deadline() {
     };
     let started = "2026-11-24T10:20:00Z";
     let long_ago = "2026-11-24T10:05:32Z";
+    // The first retry would start less than two seconds before the deadline.
+    let almost_due = "2026-11-24T10:05:33Z";
     for (problem, number, started, again) in [
         (unreached.clone(), 1, started, true),
         (busy(405), 1, started, true),
         (busy(503), 4, started, true),
         (busy(500), 1, started, false),
         (unreached.clone(), 9, started, true),
+        (unreached.clone(), 1, almost_due, false),
         (unreached, 1, long_ago, false),
         (TaskFailure::Request("r".to_owned()), 1, started, false),
     ] {
