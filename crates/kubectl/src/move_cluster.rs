@@ -23,6 +23,10 @@ use crate::logic::move_cluster::{self, Goal, Refusal, Step};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How long a busy source is awaited before the move is refused. Members are unready during a leader election, such as
+/// the election at the end of a rollback.
+const BUSY_SOURCE_GRACE: Duration = Duration::from_secs(10);
+
 /// The source or the target of a move.
 struct Side {
     cluster: Cluster,
@@ -64,7 +68,13 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
             .cluster
             .request("get the Etcd", to.api().get_opt(&to.name))
             .await?;
-        let says = match move_cluster::next(goal, &source, target.as_ref())? {
+        let step = match move_cluster::next(goal, &source, target.as_ref()) {
+            Err(Refusal::SourceBusy(why)) if began.elapsed() < BUSY_SOURCE_GRACE => {
+                Step::Wait(format!("waiting for the source: {why}"))
+            }
+            decided => decided?,
+        };
+        let says = match step {
             Step::Create => {
                 let source = parsed(from.cluster.etcd_to_change(&from.name).await?)?;
                 let created = to.create(from, &source, args).await?;

@@ -102,11 +102,11 @@ pub fn next(goal: Goal, source: &Etcd, target: Option<&Etcd>) -> Result<Step, Re
     let Some(target) = target else {
         return match (goal, role) {
             (Goal::Back, Role::Retired) => Err(Refusal::NoWayBack),
-            (Goal::Back, _) => Ok(Step::Done),
             // The source notices a rollback some seconds after the target is gone.
             (_, Role::Source) => Ok(Step::Wait(
                 "the source still shares its cluster with another Etcd".to_owned(),
             )),
+            (Goal::Back, _) => Ok(Step::Done),
             (_, _) => require_idle_source(source).map(|()| Step::Create),
         };
     };
@@ -509,6 +509,12 @@ mod tests {
             back(with("ClusterShared", "Retired")),
             Err(Refusal::NoWayBack)
         );
+
+        // The rollback is complete when the source confirms it. A mistyped target is absent too.
+        let without_target = |source| next(Goal::Back, &source, None);
+        let shared = with("ClusterShared", "MoveSource");
+        assert!(matches!(without_target(shared), Ok(Step::Wait(_))));
+        assert_eq!(without_target(source()), Ok(Step::Done));
 
         moved.spec.etcd.bootstrap_with_existing_cluster = None;
         assert!(matches!(
