@@ -194,7 +194,7 @@ fn execute(
 
     witnesses.watch(setup)?;
     let began = now();
-    setup.create_etcd(options.etcd.as_deref(), None, progress.started)?;
+    setup.create_etcd(options.etcd.as_deref(), |_| {}, progress.started)?;
     let create_ms = witnesses.until_ready(began, MEMBERS, CREATE_TIMEOUT)?;
     let detail = format!(
         "{MEMBERS} members ready after {}",

@@ -162,12 +162,12 @@ impl Setup {
         install::apply(&self.cluster, &[namespace])
     }
 
-    /// Creates the Etcd from a file, or from `deploy/example.yaml` with a unique backup directory. `version` pins the
-    /// minor version of etcd.
+    /// Creates the Etcd from a file, or from `deploy/example.yaml` with a unique backup directory. `adjust_spec` can
+    /// change its spec.
     pub(crate) fn create_etcd(
         &mut self,
         file: Option<&Path>,
-        version: Option<&str>,
+        adjust_spec: impl Fn(&mut Value),
         started: Timestamp,
     ) -> Result<(), Box<dyn Error>> {
         let path = file.map_or_else(|| root().join("deploy/example.yaml"), Path::to_owned);
@@ -187,9 +187,7 @@ impl Setup {
                 if object["spec"]["backup"]["store"].is_null() {
                     return Err(SetupError::Store(path).into());
                 }
-                if let Some(version) = version {
-                    object["spec"]["upgrade"]["version"] = version.into();
-                }
+                adjust_spec(&mut object["spec"]);
                 if file.is_none() {
                     let bucket = format!("{NAMESPACE}-{}", started.as_millisecond());
                     let store = &mut object["spec"]["backup"]["store"];

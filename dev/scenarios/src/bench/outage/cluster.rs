@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use druid_etcd::Client;
+use serde_json::Value;
 use tokio::runtime::Runtime;
 use xtask::command::{line, output};
 
@@ -36,7 +37,7 @@ pub(super) struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     pub(super) fn create(setup: &'a mut Setup, druid: &'a Path) -> Result<Self> {
         setup.create_namespace()?;
-        setup.create_etcd(None, Some("3.5"), now())?;
+        setup.create_etcd(None, adjust_spec, now())?;
 
         let mut cluster = Self {
             setup,
@@ -163,6 +164,14 @@ impl<'a> Cluster<'a> {
         let response = async { call(&Client::new(endpoint, None)?).await };
         Ok(self.runtime.block_on(response)?)
     }
+}
+
+/// `druid bulk` writes 32 objects per raft entry. With the default counts, each member would keep the whole database in its
+/// in-memory raft log, so the counts are reduced by about that factor.
+fn adjust_spec(spec: &mut Value) {
+    spec["upgrade"]["version"] = "3.5".into();
+    spec["etcd"]["snapshotCount"] = 2000.into();
+    spec["etcd"]["config"]["snapshot-catchup-entries"] = 800.into();
 }
 
 /// Returns each line of the command's output with its time, and echoes it.
