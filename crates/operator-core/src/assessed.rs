@@ -8,16 +8,21 @@ use druid_backup_core::catalog::Catalog;
 use druid_backup_core::snapshotter::Schedule;
 use druid_upgrade::etcd::cluster::ClusterState;
 use druid_upgrade::etcd::member::MemberName;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::assessment::{Assessment, Backup, Evidence, RunningTask, Timing, assess};
-use crate::leases::{LeaseClocks, MemberLease, Thresholds};
+use crate::leases::{Freshness, LeaseClocks, MemberLease, Thresholds};
 use crate::ops_task::{self, Task};
 use crate::pods::{PodFacts, PodProblem};
 use crate::render::Spec;
 use crate::status::is_scale_out_reason;
+
+/// The sidecar's default for `spec.etcd.heartbeatDuration`.
+const DEFAULT_HEARTBEAT: SignedDuration = SignedDuration::from_secs(10);
+/// A sidecar that misses this many heartbeats has stopped renewing, although its Lease has not expired yet.
+const MAX_MISSED_HEARTBEATS: i32 = 3;
 
 /// What was read about an Etcd. The lists can contain the objects of other Etcds, and are `None` if they are unreadable.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +46,8 @@ pub struct Assessed {
     pods: Option<BTreeMap<String, PodFacts>>,
     /// `None` if the Leases are unreadable.
     leases: Option<BTreeMap<MemberName, MemberLease>>,
+    /// The renewal interval of the member Leases.
+    heartbeat: SignedDuration,
 }
 
 impl Assessed {
@@ -87,6 +94,7 @@ impl Assessed {
             assessment: assess(&evidence, &mut Timing::at(now)),
             pods,
             leases,
+            heartbeat: heartbeat(spec),
         }
     }
 
@@ -101,6 +109,26 @@ impl Assessed {
     pub fn lease(&self, member: &MemberName) -> Option<&MemberLease> {
         self.leases.as_ref()?.get(member)
     }
+
+    /// Returns `None` if the member's Lease is unreadable, or has never been renewed.
+    pub fn has_recent_heartbeat(&self, member: &MemberName, now: Timestamp) -> Option<bool> {
+        let thresholds = Thresholds {
+            unknown: self.heartbeat.saturating_mul(MAX_MISSED_HEARTBEATS),
+            ..Thresholds::default()
+        };
+
+        let lease = self.lease(member)?;
+        let freshness = lease.freshness(thresholds, &mut Timing::at(now))?;
+        Some(freshness == Freshness::Current)
+    }
+}
+
+/// A shorter interval than the default does not count, because a slow API server can delay several such renewals.
+fn heartbeat(spec: &Spec) -> SignedDuration {
+    let pods = spec.pods.as_ref().ok();
+    let configured = pods.and_then(|pods| pods.sidecar.heartbeat);
+    let configured = configured.and_then(|interval| SignedDuration::try_from(interval.0).ok());
+    configured.unwrap_or_default().max(DEFAULT_HEARTBEAT)
 }
 
 /// The pods of Jobs and queries have the Etcd's labels too.

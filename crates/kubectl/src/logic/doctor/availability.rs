@@ -3,20 +3,16 @@
 use druid_api::EtcdStatus;
 use druid_api::conditions::{self, Kind};
 use druid_operator_core::assessed::Assessed;
-use druid_operator_core::assessment::{Explanation, Member, MemberReason, Service, Timing};
+use druid_operator_core::assessment::{Explanation, Member, MemberReason, Service};
 use druid_operator_core::etcds::sharing::Role;
-use druid_operator_core::leases::{Freshness, Thresholds};
 use druid_operator_core::pods::PodProblem;
 use druid_operator_core::status::{Lookup, not_started, recommends_recovery};
 use druid_upgrade::etcd::cluster::Answered;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
 use super::finding::{AbsentPod, EvidenceSource, Finding};
 use super::{DoctorInputs, Gap, Report, tasks};
 use crate::logic::age::age;
-
-/// Three heartbeats by default. A sidecar that also fails to respond is reported after this time, before its Lease expires.
-const MAX_SIDECAR_SILENCE: SignedDuration = SignedDuration::from_secs(30);
 
 pub(super) struct Availability<'a> {
     pub(super) observed: &'a DoctorInputs,
@@ -30,7 +26,9 @@ impl Availability<'_> {
     /// Returns the outage first, and then its members.
     pub(super) fn findings(&self) -> Vec<(Finding, EvidenceSource)> {
         let evidence = &self.report.cluster.how;
-        let of_cluster = self.outage().into_iter().chain(self.operations());
+        let outage = self.outage();
+        let operations = self.operations(outage.is_some());
+        let of_cluster = outage.into_iter().chain(operations);
         let mut findings: Vec<_> = of_cluster
             .map(|finding| (finding, evidence.clone()))
             .collect();
@@ -168,9 +166,8 @@ impl Availability<'_> {
     }
 
     /// Returns one note for each activity that explains an absence.
-    fn operations(&self) -> Vec<Finding> {
+    fn operations(&self, has_outage: bool) -> Vec<Finding> {
         // The note says that no action is needed, but new pods may never end an outage that they have not caused.
-        let has_outage = self.outage().is_some();
         let is_noted =
             |explanation: &&Explanation| !has_outage || **explanation != Explanation::Start;
 
@@ -287,15 +284,7 @@ impl Availability<'_> {
         })
     }
 
-    /// Returns `None` if the Lease is unreadable, or has never been renewed.
     fn has_recent_heartbeat(&self, member: &Member) -> Option<bool> {
-        let thresholds = Thresholds {
-            unknown: MAX_SIDECAR_SILENCE,
-            ..Thresholds::default()
-        };
-
-        let lease = self.assessed.lease(&member.name)?;
-        let freshness = lease.freshness(thresholds, &mut Timing::at(self.now))?;
-        Some(freshness == Freshness::Current)
+        self.assessed.has_recent_heartbeat(&member.name, self.now)
     }
 }

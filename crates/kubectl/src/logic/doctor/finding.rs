@@ -132,7 +132,7 @@ pub enum Finding {
     /// Two members cannot reach each other. Both serve through the leader, but the loss of the leader can cost the quorum.
     #[error("{0}")]
     LinkDown(String),
-    /// Two members do not reach each other yet, and a pod is new. This is a note, and becomes `LinkDown` after 45 s.
+    /// Two members do not reach each other yet, and the pod of one of them is new. This is a note, and becomes `LinkDown` after 45 s.
     #[error("{0}")]
     LinkSettling(String),
     /// A sidecar cannot reach the Kubernetes API server. It cannot renew its Lease, and a new member does not start.

@@ -7,58 +7,71 @@ use druid_operator_core::leases::link_probes;
 use druid_operator_core::pods::is_new;
 use druid_operator_core::status::Lookup;
 use druid_upgrade::etcd::cluster::ClusterState;
+use druid_upgrade::etcd::links::{Link, describe};
+use druid_upgrade::etcd::member::MemberName;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
 use kube_core::ResourceExt as _;
 
 use super::DoctorInputs;
 use super::finding::{EvidenceSource, Finding};
 use super::members::live_state;
 
-/// A new pod explains a broken link: its peers can have its previous address, and the sidecars' last probes can predate it.
+/// A new pod explains a broken link of its own member: its peers can have its previous address, and the sidecars' last
+/// probes can predate it.
 pub(super) fn broken_link(
     observed: &DoctorInputs,
     status: &EtcdStatus,
     assessed: &Assessed,
     now: Timestamp,
 ) -> Option<(Finding, EvidenceSource)> {
-    let (links, evidence) = describe_broken_links(observed, status)?;
+    let new_members = members_with_new_pods(observed, assessed, now);
 
-    let finding = if has_new_member_pod(observed, assessed, now) {
-        Finding::LinkSettling(links)
-    } else {
-        Finding::LinkDown(links)
-    };
-    Some((finding, evidence))
-}
-
-/// The observed pods include those of Jobs and queries, which explain no link.
-fn has_new_member_pod(observed: &DoctorInputs, assessed: &Assessed, now: Timestamp) -> bool {
-    let Lookup::Found(pods) = &observed.pods else {
-        return false;
-    };
-
-    let is_member = |pod: &Pod| assessed.pod(&pod.name_any()).is_some();
-    pods.iter().any(|pod| is_member(pod) && is_new(pod, now))
-}
-
-/// The operator's condition counts only if the members' own reports are incomplete, because it is older.
-fn describe_broken_links(
-    observed: &DoctorInputs,
-    status: &EtcdStatus,
-) -> Option<(String, EvidenceSource)> {
     if let Some(live) = live_state(observed) {
-        if let Some(links) = with_sidecar_reports(live, observed).describe_broken_links() {
-            return Some((links, EvidenceSource::Answers));
+        let links = with_sidecar_reports(live, observed).broken_links();
+        if let Some(description) = describe(&links) {
+            let is_explained = |link: &Link| new_members.iter().any(|member| link.has_end(member));
+            let finding = link_finding(description, links.iter().all(is_explained));
+            return Some((finding, EvidenceSource::Answers));
         }
         if live.answers().all(|(_, it)| it.active_peers.is_some()) {
             return None;
         }
     }
 
+    // The operator's condition counts only if the members' own reports are incomplete, because it is older. Only its
+    // message names the members, so any new pod can explain it.
     let condition = conditions::find(status, Kind::MembersConnected)?;
+    let finding = link_finding(condition.message.clone(), !new_members.is_empty());
     let evidence = EvidenceSource::condition(Kind::MembersConnected, condition);
-    Some((condition.message.clone(), evidence))
+    Some((finding, evidence))
+}
+
+fn link_finding(description: String, is_explained: bool) -> Finding {
+    if is_explained {
+        Finding::LinkSettling(description)
+    } else {
+        Finding::LinkDown(description)
+    }
+}
+
+fn members_with_new_pods<'a>(
+    observed: &DoctorInputs,
+    assessed: &'a Assessed,
+    now: Timestamp,
+) -> Vec<&'a MemberName> {
+    let Lookup::Found(pods) = &observed.pods else {
+        return Vec::new();
+    };
+
+    let is_new_pod = |name: &str| {
+        pods.iter()
+            .any(|pod| pod.name_any() == name && is_new(pod, now))
+    };
+    let members = assessed.assessment.members.iter();
+    members
+        .filter(|member| is_new_pod(&member.pod))
+        .map(|member| &member.name)
+        .collect()
 }
 
 fn with_sidecar_reports(live: &ClusterState, observed: &DoctorInputs) -> ClusterState {

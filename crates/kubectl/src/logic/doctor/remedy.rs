@@ -588,8 +588,8 @@ impl Target<'_> {
                 )]
             }
             (OrderingTask::Over(_) | OrderingTask::Gone, Order::Join) => vec![
-                only("keep the instruction until the member is serving"),
-                self.remove_instruction(member, "then remove it"),
+                only("wait until the member has joined; the operator then removes the instruction"),
+                self.remove_instruction(member, "if the member is serving and it remains, remove it"),
             ],
             (
                 OrderingTask::Over(_) | OrderingTask::Gone,

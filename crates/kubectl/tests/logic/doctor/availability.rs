@@ -256,6 +256,20 @@ fn hung_sidecar_is_named_before_its_lease_expires() {
 }
 
 #[test]
+fn long_heartbeat_interval_is_no_sign_of_a_hung_sidecar() {
+    let mut etcd = etcd();
+    etcd["spec"]["etcd"]["heartbeatDuration"] = json!("40s");
+    let seen = DoctorInputs {
+        etcd: etcd.into(),
+        leases: found(leases([35, 5, 8], 41)),
+        unasked: [(name(0), "no response within 8 s".to_owned())].into(),
+        ..healthy()
+    };
+
+    assert!(!codes(&diagnose(&seen, now())).contains(&"SidecarUnresponsive"));
+}
+
+#[test]
 fn lasting_store_failure_is_a_problem_although_the_snapshot_leases_are_recent() {
     for (seconds, expected) in [(5, vec![]), (60, vec!["BackupOld"])] {
         let mut leases = leases([3, 5, 8], 41);

@@ -51,6 +51,19 @@ fn broken_link_needs_no_action_while_a_pod_is_new() {
 }
 
 #[test]
+fn new_pod_of_a_third_member_explains_no_broken_link() {
+    let mut flapping = pod(0);
+    flapping["status"]["conditions"][0]["lastTransitionTime"] = json!(ago(5));
+    let seen = DoctorInputs {
+        pods: found(json!([flapping, pod(1), pod(2)])),
+        live: Some(responses(false)),
+        ..healthy()
+    };
+
+    assert_eq!(codes(&diagnose(&seen, now())), ["LinkDown"]);
+}
+
+#[test]
 fn new_pod_of_a_job_explains_no_broken_link() {
     let mut job = pod(3);
     job["metadata"]["name"] = json!("main-compactor-x");
