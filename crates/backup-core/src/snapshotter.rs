@@ -1,5 +1,6 @@
 //! The snapshotter: a pure state machine that decides when to take snapshots and how to handle failures. It consumes
-//! [`Event`]s and returns [`Action`]s, which a driver executes.
+//! [`Event`]s and returns [`Action`]s, which a driver executes. `snapshotter/running.rs` has the invariant, and the
+//! races.
 //!
 //! A watch on all keys appends events to a temporary file, the *spool*. *Sealing* the spool turns it into a delta,
 //! which is queued for upload. A *flush* queries etcd's revision, waits until the watch reaches it, and then seals.

@@ -25,7 +25,7 @@ pub(super) struct FailingOp {
 
 /// The operations whose last attempt failed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct FailingOps(pub(super) BTreeMap<Op, FailingOp>);
+pub(super) struct FailingOps(BTreeMap<Op, FailingOp>);
 
 impl FailingOps {
     pub(super) fn record_failure(
@@ -47,6 +47,25 @@ impl FailingOps {
 
     pub(super) fn clear(&mut self, op: Op) {
         self.0.remove(&op);
+    }
+
+    pub(super) fn contains(&self, op: Op) -> bool {
+        self.0.contains_key(&op)
+    }
+
+    /// Returns the failures in the order of [`Op`].
+    pub(super) fn all(&self) -> impl Iterator<Item = &FailingOp> {
+        self.0.values()
+    }
+
+    pub(super) fn first_cause(&self) -> Option<&str> {
+        self.all().next().map(|failure| failure.why.as_str())
+    }
+
+    pub(super) fn shift_retries(&mut self, shift: impl Fn(&mut Timestamp)) {
+        for failure in self.0.values_mut() {
+            shift(&mut failure.retry_at);
+        }
     }
 
     pub(super) fn may_attempt(&self, op: Op, now: Timestamp) -> bool {

@@ -1,4 +1,7 @@
 //! The outer state machine: leadership, requests, shutdown, and the transitions into and out of [`Running`].
+//!
+//! **Only a survey enters [`Running`], and any doubt about the cluster's history leaves it.** Nothing that [`Running`] knew
+//! about the store or about etcd outlives that phase, so each new leader verifies the chain before it extends it.
 
 use druid_etcd_format::Revision;
 use druid_util::duration::later;
@@ -8,12 +11,10 @@ use super::super::history::History;
 use super::super::timeline::Conflict;
 use super::failing::{FailingOps, Moment, Op};
 use super::health::{Health, SnapshotterState};
-use super::running::{RevisionRegressed, Running};
-use super::shared::{PendingRequest, Role, Shared};
+use super::running::{Coverage, RevisionRegressed, Running};
+use super::shared::{PendingRequest, Role, Shared, Shutdown};
 use super::view::StoreView;
-use super::{
-    Action, Answer, Config, Denial, Event, FullSnapshotReason, RequestedSnapshot, Schedule,
-};
+use super::{Action, Answer, Config, Denial, Event, FullSnapshotReason, Schedule};
 
 /// Backups are late after this many delta periods without confirmed coverage.
 const PERIODS_UNTIL_LATE: i32 = 3;
@@ -40,12 +41,26 @@ pub struct Snapshotter<S> {
 
 #[derive(Debug)]
 enum Phase {
+    /// The member does not lead, or has only just become the leader.
     Idle,
+    /// A survey starts as soon as the backoff allows.
+    SurveyDue,
     Surveying {
-        /// The sequence number at which the survey in progress started.
-        running: Option<u64>,
+        /// [`Shared::sequence`] when the survey started.
+        sequence: u64,
     },
     Running(Box<Running>),
+    /// The shutdown is complete.
+    Finished,
+}
+
+impl Phase {
+    fn running(&self) -> Option<&Running> {
+        match self {
+            Self::Running(running) => Some(running),
+            Self::Idle | Self::SurveyDue | Self::Surveying { .. } | Self::Finished => None,
+        }
+    }
 }
 
 impl<S: Schedule> Snapshotter<S> {
@@ -58,21 +73,7 @@ impl<S: Schedule> Snapshotter<S> {
             conflict: None,
             unrestorable: None,
             incomplete: None,
-            shared: Shared {
-                config,
-                failing: FailingOps::default(),
-                requests: Vec::new(),
-                stop_deadline: None,
-                catch_up_deadline: None,
-                stop_sequence: 0,
-                role: Role::Follower,
-                full_failed: false,
-                sequence: 0,
-                actions: Vec::new(),
-                diverged_since_last_full: false,
-                finished: false,
-                last_event_at: None,
-            },
+            shared: Shared::new(config),
         }
     }
 
@@ -80,111 +81,125 @@ impl<S: Schedule> Snapshotter<S> {
     /// keeps many sidecars from retrying simultaneously.
     pub fn on(&mut self, event: Event, now: Timestamp, jitter: u16) -> Vec<Action> {
         let moment = Moment { now, jitter };
-        if self.shared.finished {
+        if matches!(self.phase, Phase::Finished) {
             return refuse_after_shutdown(&event);
         }
+
         self.compensate_clock_jump(now);
         self.shared.sequence += 1;
         self.handle_event(event, moment);
-        self.step(moment);
+        self.step(now);
         std::mem::take(&mut self.shared.actions)
     }
 
     /// Returns when the driver must send [`Event::Tick`] if no other event occurs.
     pub fn next_wakeup(&self) -> Option<Timestamp> {
         let now = self.shared.last_event_at?;
-        let mut times: Vec<Timestamp> = self.shared.requests.iter().map(|it| it.deadline).collect();
-        times.extend(self.shared.stop_deadline);
-        times.extend(self.shared.catch_up_deadline);
-        times.extend(self.shared.failing.0.values().map(|it| it.retry_at));
-        match &self.phase {
-            Phase::Idle | Phase::Surveying { .. } => {}
-            Phase::Running(running) => times.extend(running.timers()),
+
+        let requests = self.shared.requests.iter();
+        let mut times: Vec<Timestamp> = requests.map(|request| request.deadline).collect();
+        if let Some(shutdown) = self.shared.shutdown {
+            times.extend([shutdown.deadline, shutdown.catch_up_deadline]);
         }
-        times.into_iter().filter(|it| *it > now).min()
+        times.extend(self.shared.failing.all().map(|failure| failure.retry_at));
+        times.extend(self.phase.running().into_iter().flat_map(Running::timers));
+
+        times.into_iter().filter(|time| *time > now).min()
     }
 
     /// Returns whether deltas alone keep the store's newest chain current and restorable.
     pub fn can_continue_without_full(&self) -> bool {
-        let Phase::Running(running) = &self.phase else {
-            return false;
-        };
-        running.is_extending_chain() && self.unrestorable.is_none()
+        self.phase
+            .running()
+            .is_some_and(Running::is_extending_chain)
+            && self.unrestorable.is_none()
     }
 
     pub fn state(&self, now: Timestamp) -> SnapshotterState {
-        let running = match &self.phase {
-            Phase::Running(running) => Some(running.as_ref()),
-            Phase::Idle | Phase::Surveying { .. } => None,
-        };
+        let running = self.phase.running();
+        let coverage = running.map(|running| &running.coverage);
+
         SnapshotterState {
             health: self.health(now),
             active: running.is_some(),
-            base: running.and_then(|it| it.base.clone()),
-            covered: running.and_then(|it| it.covered),
-            observed: running.and_then(Running::highest_observed),
-            as_of: running.and_then(|it| it.as_of),
-            newest_delta: running.and_then(|it| it.newest_delta),
-            spooled: running.map_or(0, Running::spooled),
-            waiting: running.map_or(0, |it| it.queue.len()),
-            full_running: running.is_some_and(|it| it.full.is_some()),
+            base: coverage.and_then(Coverage::base).cloned(),
+            covered: coverage.and_then(Coverage::covered),
+            observed: running.map(Running::highest_observed),
+            as_of: coverage.and_then(Coverage::as_of),
+            newest_delta: coverage.and_then(Coverage::newest_delta),
+            spooled: running.map_or(0, Running::spooled_bytes),
+            waiting: running.map_or(0, Running::queued_deltas),
+            full_running: running.is_some_and(Running::is_taking_full),
             incomplete: self.incomplete.clone(),
         }
     }
 
+    /// Returns the worst problem.
     fn health(&self, now: Timestamp) -> Health {
-        let (as_of, since) = match &self.phase {
-            Phase::Idle => return Health::Idle,
-            Phase::Surveying { .. } => (None, now),
-            Phase::Running(running) => (running.as_of, running.started),
+        let (as_of, active_since) = match &self.phase {
+            Phase::Idle | Phase::Finished => return Health::Idle,
+            Phase::SurveyDue | Phase::Surveying { .. } => (None, now),
+            Phase::Running(running) => (running.coverage.as_of(), running.started),
         };
-        let failing = |it: &&super::failing::FailingOp| it.failures >= FAILURE_THRESHOLD;
-        if let Some(failure) = self.shared.failing.0.values().find(failing) {
-            let why = failure.why.clone();
-            return Health::Failing { message: why };
+
+        let mut failures = self.shared.failing.all();
+        if let Some(failure) = failures.find(|failure| failure.failures >= FAILURE_THRESHOLD) {
+            let message = failure.why.clone();
+            return Health::Failing { message };
         }
         if let Some(why) = &self.unrestorable {
-            let why = format!("the newest backup cannot be restored: {why}");
-            return Health::Unrestorable { message: why };
+            let message = format!("the newest backup cannot be restored: {why}");
+            return Health::Unrestorable { message };
         }
-        let age = |it: Timestamp| now.duration_since(it).max(SignedDuration::ZERO);
-        let newest = as_of.unwrap_or(since);
-        let due = match self.shared.config.delta_period {
-            Some(period) => Some(later(newest, period.saturating_mul(PERIODS_UNTIL_LATE))),
-            // One scheduled snapshot may still be in progress, so backups are late only when the second is due.
-            None => (self.schedule.next_after(newest)).and_then(|it| self.schedule.next_after(it)),
-        };
-        if due.is_some_and(|due| later(due, UPLOAD_GRACE_PERIOD) < now) {
+
+        let age = |time: Timestamp| now.duration_since(time).max(SignedDuration::ZERO);
+        let newest = as_of.unwrap_or(active_since);
+        if self.late_after(newest).is_some_and(|limit| limit < now) {
             return Health::Late { age: age(newest) };
         }
-        let age = as_of.map(age);
-        self.conflict
-            .clone()
-            .map_or(Health::Healthy { age }, Health::Diverged)
+
+        match &self.conflict {
+            Some(conflict) => Health::Diverged(conflict.clone()),
+            None => Health::Healthy {
+                age: as_of.map(age),
+            },
+        }
+    }
+
+    /// Returns when a backup that was current at `newest` becomes late.
+    fn late_after(&self, newest: Timestamp) -> Option<Timestamp> {
+        let due = match self.shared.config.delta_period {
+            Some(period) => later(newest, period.saturating_mul(PERIODS_UNTIL_LATE)),
+            // One scheduled snapshot may still be in progress, so backups are late only when the second is due.
+            None => self
+                .schedule
+                .next_after(self.schedule.next_after(newest)?)?,
+        };
+        Some(later(due, UPLOAD_GRACE_PERIOD))
     }
 
     /// Shifts all timers when the clock moves backward, so that their remaining durations stay the same.
     fn compensate_clock_jump(&mut self, now: Timestamp) {
-        let last = self.shared.last_event_at.replace(now);
-        let Some(previous) = last.filter(|it| *it > now) else {
+        let last_event_at = self.shared.last_event_at.replace(now);
+        let Some(previous) = last_event_at.filter(|previous| *previous > now) else {
             return;
         };
         let jump = previous.duration_since(now);
-        let shift = |it: &mut Timestamp| *it = it.saturating_sub(jump).unwrap_or(Timestamp::MIN);
-        self.shared
-            .requests
-            .iter_mut()
-            .for_each(|it| shift(&mut it.deadline));
-        self.shared.stop_deadline.iter_mut().for_each(shift);
-        self.shared.catch_up_deadline.iter_mut().for_each(shift);
-        let failing = self.shared.failing.0.values_mut();
-        failing.for_each(|it| shift(&mut it.retry_at));
-        match &mut self.phase {
-            Phase::Idle | Phase::Surveying { .. } => {}
-            Phase::Running(running) => {
-                running.shift_timers(shift);
-                running.next_full = self.schedule.next_after(now);
-            }
+        let shift =
+            |time: &mut Timestamp| *time = time.saturating_sub(jump).unwrap_or(Timestamp::MIN);
+
+        for request in &mut self.shared.requests {
+            shift(&mut request.deadline);
+        }
+        if let Some(shutdown) = &mut self.shared.shutdown {
+            shift(&mut shutdown.deadline);
+            shift(&mut shutdown.catch_up_deadline);
+        }
+        self.shared.failing.shift_retries(shift);
+
+        if let Phase::Running(running) = &mut self.phase {
+            running.shift_timers(shift);
+            running.next_full = self.schedule.next_after(now);
         }
     }
 
@@ -208,20 +223,8 @@ impl<S: Schedule> Snapshotter<S> {
                 store,
                 etcd,
                 history,
-            } => self.on_surveyed(*store, etcd, history, moment),
-            Event::SurveyFailed(why) => {
-                if let Phase::Surveying { running } = &mut self.phase
-                    && let Some(sequence) = running.take()
-                {
-                    // Only requests that preceded this survey fail. Later requests get their own attempt.
-                    let answer = Answer::Refused(Denial::Failed(why.clone()));
-                    self.shared.answer(&answer, |it| it.sequence <= sequence);
-                    self.shared.record_failure(Op::Survey, why, moment);
-                    if !self.shared.requests.is_empty() {
-                        self.shared.failing.skip_backoff(Op::Survey, moment.now);
-                    }
-                }
-            }
+            } => self.on_surveyed(*store, etcd, history, moment.now),
+            Event::SurveyFailed(why) => self.on_survey_failed(why, moment),
             Event::Requested {
                 id,
                 wanted,
@@ -272,7 +275,7 @@ impl<S: Schedule> Snapshotter<S> {
 
     fn set_role(&mut self, role: Role) {
         // The final flush completes even if leadership moves during shutdown.
-        if self.shared.stop_deadline.is_some() {
+        if self.shared.is_stopping() {
             return;
         }
         self.shared.role = role;
@@ -284,8 +287,8 @@ impl<S: Schedule> Snapshotter<S> {
     /// Cancels all work and becomes idle. The next leader reads the events that were not uploaded from etcd again.
     fn reset_to_idle(&mut self) {
         match self.phase {
-            Phase::Idle => {}
-            Phase::Surveying { .. } | Phase::Running(_) => {
+            Phase::Idle | Phase::Finished => {}
+            Phase::SurveyDue | Phase::Surveying { .. } | Phase::Running(_) => {
                 self.shared.emit(Action::CancelAll);
             }
         }
@@ -296,33 +299,33 @@ impl<S: Schedule> Snapshotter<S> {
         self.phase = Phase::Idle;
     }
 
-    fn on_surveyed(&mut self, store: StoreView, etcd: Revision, history: History, moment: Moment) {
-        if !matches!(self.phase, Phase::Surveying { .. }) {
+    fn on_surveyed(&mut self, store: StoreView, etcd: Revision, history: History, now: Timestamp) {
+        if !matches!(self.phase, Phase::SurveyDue | Phase::Surveying { .. }) {
             return;
         }
         self.shared.failing.clear(Op::Survey);
-        let due = self.full_snapshot_due_at_startup(&store, history, moment.now);
-        // A chain that is broken or may belong to another history is never extended.
-        let extend_chain = !matches!(
-            due,
-            Some(
-                FullSnapshotReason::Diverged
-                    | FullSnapshotReason::HistoryUnverified
-                    | FullSnapshotReason::Broken(_)
-                    | FullSnapshotReason::NoBase
-            )
-        );
-        let next_full = self.schedule.next_after(moment.now);
-        let running = Running::new(
-            store,
-            extend_chain,
-            due,
-            next_full,
-            &self.shared,
-            moment.now,
-            etcd,
-        );
+
+        let full_due = self.full_snapshot_due_at_startup(&store, history, now);
+        let next_full = self.schedule.next_after(now);
+        let running = Running::new(store, etcd, full_due, next_full, &self.shared, now);
         self.phase = Phase::Running(Box::new(running));
+    }
+
+    /// Only the requests that preceded the survey fail. Later requests get their own attempt without backoff.
+    fn on_survey_failed(&mut self, why: String, moment: Moment) {
+        let Phase::Surveying { sequence } = self.phase else {
+            return;
+        };
+        self.phase = Phase::SurveyDue;
+
+        self.shared.record_failure(Op::Survey, why.clone(), moment);
+        let answer = Answer::Refused(Denial::Failed(why));
+        self.shared
+            .answer(&answer, |request| request.precedes(sequence));
+
+        if !self.shared.requests.is_empty() {
+            self.shared.failing.skip_backoff(Op::Survey, moment.now);
+        }
     }
 
     /// Returns why a new leader must take a full snapshot. Reasons that forbid extending the chain come first.
@@ -343,11 +346,11 @@ impl<S: Schedule> Snapshotter<S> {
         }
         // An unknown history is harmless if deltas are disabled, because no chain is extended, or if the store is at
         // the first revision, which all histories share.
-        let deltas_enabled = self.shared.config.delta_period.is_some();
-        let history_matters = deltas_enabled && store.covered != Some(Revision::FIRST);
+        let history_matters = self.shared.takes_deltas() && store.covered != Some(Revision::FIRST);
         if history == History::Unknown && history_matters {
             return Some(FullSnapshotReason::HistoryUnverified);
         }
+
         if base.key.name.is_final() {
             return Some(FullSnapshotReason::FinalBase);
         }
@@ -361,78 +364,95 @@ impl<S: Schedule> Snapshotter<S> {
         let missed = self
             .schedule
             .next_after(created)
-            .is_some_and(|it| it <= now);
+            .is_some_and(|scheduled| scheduled <= now);
         missed.then_some(FullSnapshotReason::ScheduleMissed)
     }
 
     fn begin_shutdown(&mut self, deadline: Timestamp, now: Timestamp) {
-        if self.shared.stop_deadline.is_some() {
+        if self.shared.is_stopping() {
             return;
         }
-        self.shared.stop_deadline = Some(deadline);
-        self.shared.catch_up_deadline = Some(later(now, deadline.duration_since(now) / 2));
-        self.shared.stop_sequence = self.shared.sequence;
+        self.shared.shutdown = Some(Shutdown {
+            deadline,
+            catch_up_deadline: later(now, deadline.duration_since(now) / 2),
+            sequence: self.shared.sequence,
+        });
+
+        // The remaining time belongs to the final delta.
         for op in [Op::Upload, Op::Revision, Op::Watch] {
             self.shared.failing.skip_backoff(op, now);
         }
-        let full = |it: &PendingRequest| matches!(it.wanted, RequestedSnapshot::Full { .. });
-        self.shared.answer(&Answer::Refused(Denial::Stopping), full);
+        let refusal = Answer::Refused(Denial::Stopping);
+        self.shared.answer(&refusal, PendingRequest::wants_full);
         if let Phase::Running(running) = &mut self.phase {
             running.cancel_full(&mut self.shared);
         }
     }
 
     /// Starts all work that is due.
-    fn step(&mut self, moment: Moment) {
-        let now = moment.now;
+    fn step(&mut self, now: Timestamp) {
         self.expire_requests(now);
         self.toggle_on_demand_watch();
         if matches!(self.phase, Phase::Idle) && self.shared.role == Role::Leader {
-            self.phase = Phase::Surveying { running: None };
+            self.phase = Phase::SurveyDue;
         }
-        let timed_out = self
-            .shared
-            .stop_deadline
-            .is_some_and(|deadline| deadline <= now);
-        let done = match &mut self.phase {
-            Phase::Idle => {
-                self.shared.refuse_all(match self.shared.role {
-                    Role::Unknown => Denial::LeaderUnknown,
-                    Role::Follower | Role::Leader => Denial::NotLeader,
-                });
-                true
-            }
-            Phase::Surveying { running } => {
-                let ready = self.shared.failing.may_attempt(Op::Survey, now);
-                if self.shared.stop_deadline.is_none() && running.is_none() && ready {
-                    *running = Some(self.shared.sequence);
-                    self.shared.emit(Action::Survey);
-                }
-                true
-            }
-            Phase::Running(running) => {
-                running.step(&mut self.shared, &self.schedule, moment);
-                running.is_flushed(&self.shared)
-            }
+
+        match &mut self.phase {
+            Phase::Idle => self.shared.refuse_all(match self.shared.role {
+                Role::Unknown => Denial::LeaderUnknown,
+                Role::Follower | Role::Leader => Denial::NotLeader,
+            }),
+            Phase::SurveyDue => self.start_survey_if_due(now),
+            Phase::Running(running) => running.step(&mut self.shared, &self.schedule, now),
+            Phase::Surveying { .. } | Phase::Finished => {}
+        }
+
+        if self.can_finish(now) {
+            self.finish();
+        }
+    }
+
+    fn start_survey_if_due(&mut self, now: Timestamp) {
+        if !self.shared.is_stopping() && self.shared.failing.may_attempt(Op::Survey, now) {
+            let sequence = self.shared.sequence;
+            self.phase = Phase::Surveying { sequence };
+            self.shared.emit(Action::Survey);
+        }
+    }
+
+    /// A shutdown waits only for a final delta, and only until its deadline.
+    fn can_finish(&self, now: Timestamp) -> bool {
+        let Some(shutdown) = self.shared.shutdown else {
+            return false;
         };
-        if self.shared.stop_deadline.is_some() && (done || timed_out) {
-            self.shared.refuse_all(Denial::Stopping);
-            self.incomplete = self.unstored();
-            self.reset_to_idle();
-            self.shared.emit(Action::Finish);
-            self.shared.finished = true;
-        }
+
+        let running = self.phase.running();
+        shutdown.deadline <= now || running.is_none_or(|running| running.is_flushed(&self.shared))
+    }
+
+    fn finish(&mut self) {
+        self.shared.refuse_all(Denial::Stopping);
+        self.incomplete = self.unstored();
+
+        self.reset_to_idle();
+        self.phase = Phase::Finished;
+        self.shared.emit(Action::Finish);
     }
 
     /// Describes the writes that a shutdown at this moment leaves out of the store.
     fn unstored(&self) -> Option<String> {
-        let failure = self.shared.failing.0.values().next().map(|it| &it.why);
+        let failure = self.shared.failing.first_cause();
         let what = match &self.phase {
-            Phase::Idle => None,
-            Phase::Surveying { .. } => (self.periodic_deltas || failure.is_some())
-                .then(|| "the backup had not started".to_owned()),
-            Phase::Running(running) => running.unstored(self.periodic_deltas),
-        }?;
+            Phase::Idle | Phase::Finished => return None,
+            Phase::SurveyDue | Phase::Surveying { .. } => {
+                if !self.periodic_deltas && failure.is_none() {
+                    return None;
+                }
+                "the backup had not started".to_owned()
+            }
+            Phase::Running(running) => running.unstored(self.periodic_deltas)?,
+        };
+
         Some(match failure {
             Some(why) => format!("{what}: {why}"),
             None => what,
@@ -442,25 +462,28 @@ impl<S: Schedule> Snapshotter<S> {
     /// Enables the watch only while a delta request is pending, if periodic deltas are disabled. Each change triggers a
     /// new survey, because a chain is extended only after its history is verified.
     fn toggle_on_demand_watch(&mut self) {
-        let delta_requested = |it: &PendingRequest| it.wanted == RequestedSnapshot::Delta;
-        let delta_requested = self.shared.requests.iter().any(delta_requested);
-        let full = matches!(&self.phase, Phase::Running(running) if running.full.is_some());
-        let needs_toggle = self.shared.config.delta_period.is_some() != delta_requested;
-        if self.periodic_deltas || !needs_toggle || full || self.shared.stop_deadline.is_some() {
+        if self.periodic_deltas || self.shared.is_stopping() {
             return;
         }
-        self.shared.config.delta_period = delta_requested.then_some(ON_DEMAND_DELTA_PERIOD);
-        self.reset_to_idle();
+        // The new survey would cancel the full snapshot.
+        if self.phase.running().is_some_and(Running::is_taking_full) {
+            return;
+        }
+
+        let is_requested = self.shared.requests.iter().any(PendingRequest::wants_delta);
+        if self.shared.takes_deltas() != is_requested {
+            self.shared.config.delta_period = is_requested.then_some(ON_DEMAND_DELTA_PERIOD);
+            self.reset_to_idle();
+        }
     }
 
     fn expire_requests(&mut self, now: Timestamp) {
-        let failing = self.shared.failing.0.values();
-        let last_failure = failing
-            .map(|it| format!("; {}", it.why))
-            .next()
-            .unwrap_or_default();
+        let cause = self.shared.failing.first_cause();
+        let last_failure = cause.map(|why| format!("; {why}")).unwrap_or_default();
+
         let answer = Answer::Refused(Denial::TimedOut { last_failure });
-        self.shared.answer(&answer, |it| it.deadline <= now);
+        self.shared
+            .answer(&answer, |request| request.deadline <= now);
     }
 }
 

@@ -11,11 +11,8 @@ pub(super) struct Shared {
     pub(super) config: Config,
     pub(super) failing: FailingOps,
     pub(super) requests: Vec<PendingRequest>,
-    /// The shutdown deadline, once shutdown is requested.
-    pub(super) stop_deadline: Option<Timestamp>,
-    /// When a shutdown stops waiting for the watch. This leaves half of its time for the last upload.
-    pub(super) catch_up_deadline: Option<Timestamp>,
-    pub(super) stop_sequence: u64,
+    /// `None` until a shutdown is requested.
+    pub(super) shutdown: Option<Shutdown>,
     pub(super) role: Role,
     /// A full snapshot failed and none has succeeded since.
     pub(super) full_failed: bool,
@@ -24,9 +21,17 @@ pub(super) struct Shared {
     pub(super) actions: Vec<Action>,
     /// A divergence was detected, and no full snapshot has succeeded since.
     pub(super) diverged_since_last_full: bool,
-    pub(super) finished: bool,
     /// Used to detect a backward clock jump.
     pub(super) last_event_at: Option<Timestamp>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Shutdown {
+    pub(super) deadline: Timestamp,
+    /// When the shutdown stops waiting for the watch. This leaves half of its time for the last upload.
+    pub(super) catch_up_deadline: Timestamp,
+    /// [`Shared::sequence`] of the request. An earlier flush may lack the last writes.
+    pub(super) sequence: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +52,54 @@ pub(super) struct PendingRequest {
     pub(super) delta: Option<u64>,
 }
 
+impl PendingRequest {
+    pub(super) fn wants_delta(&self) -> bool {
+        self.wanted == RequestedSnapshot::Delta
+    }
+
+    pub(super) fn wants_full(&self) -> bool {
+        matches!(self.wanted, RequestedSnapshot::Full { .. })
+    }
+
+    pub(super) fn wants_final(&self) -> bool {
+        self.wanted == RequestedSnapshot::Full { is_final: true }
+    }
+
+    pub(super) fn awaits_flush(&self) -> bool {
+        self.wants_delta() && self.delta.is_none()
+    }
+
+    /// Returns whether the request had arrived when the operation with this sequence number started.
+    pub(super) fn precedes(&self, operation: u64) -> bool {
+        self.sequence <= operation
+    }
+}
+
 impl Shared {
+    pub(super) fn new(config: Config) -> Self {
+        Self {
+            config,
+            failing: FailingOps::default(),
+            requests: Vec::new(),
+            shutdown: None,
+            role: Role::Follower,
+            full_failed: false,
+            sequence: 0,
+            actions: Vec::new(),
+            diverged_since_last_full: false,
+            last_event_at: None,
+        }
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.shutdown.is_some()
+    }
+
+    /// Returns whether deltas are periodic, or are enabled for a pending request.
+    pub(super) fn takes_deltas(&self) -> bool {
+        self.config.delta_period.is_some()
+    }
+
     pub(super) fn emit(&mut self, action: Action) {
         self.actions.push(action);
     }
