@@ -1,13 +1,35 @@
-//! Converts a pod's status into the upgrade engine's [`Process`].
+//! Converts a pod's status into the upgrade engine's [`Process`], and finds pods that can be replaced without a check of
+//! the quorum.
+//!
+//! **A pod counts as stranded only if a container has never run, and as not started only if etcd has never run, or an
+//! in-place restart is under way.** Replacing such a pod stops no member that the quorum can rely on.
+//!
+//! `Failing` only means that some container fails. [`protect_voters`](super::protect_voters) corrects it for a pod whose etcd
+//! may still vote.
+//!
+//! # Why the invariant holds
+//!
+//! - Any trace of a run counts: the current state, the last state, or the restart count.
+//! - [`Process::Running`] is the default. It claims nothing about health, which only the member's responses show.
+//! - A terminating pod is always `Running`, because its etcd may serve until it exits, and its exit is no failure.
+//!
+//! # Races
+//!
+//! *The pod's images are patched in place.* Its status then describes the previous containers for a while. [`Patched`] tells
+//! them apart: the member counts as not started until they are replaced, and their exits do not count.
+//!
+//! *kubelet restarts a crashing container.* The pod alternates between `Failing` and `Running`. The number of exits comes
+//! from the restart count, so it survives that, and also a restart of the operator.
 
 pub use druid_upgrade::etcd::cluster::Process;
 use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_upgrade::etcd::version::Version;
 use druid_util::sha256::Sha256;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodSpec};
 
 use super::in_place::{Patched, statuses};
+use crate::pods::condition;
 
 /// The name of the etcd container.
 pub(super) const ETCD: &str = "etcd";
@@ -26,19 +48,21 @@ const FATAL_REASONS: [&str; 6] = [
 pub(super) const NO_IMAGE: [&str; 3] = ["ErrImagePull", "ImagePullBackOff", "InvalidImageName"];
 
 const CRASH_LOOP: &str = "CrashLoopBackOff";
+const COMPLETED: &str = "Completed";
 
 /// Returns a number that changes whenever the pod is recreated or patched.
 pub fn incarnation(pod: &Pod) -> u64 {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     let digest = Sha256::digest(uid.as_bytes());
-    let first = digest.iter().take(8);
-    first.fold(0, |number, byte| number << 8 | u64::from(*byte)) ^ u64::from(Patched::of(pod).count)
+    let first_bytes = digest.iter().take(8);
+    let of_uid = first_bytes.fold(0, |number, byte| number << 8 | u64::from(*byte));
+
+    of_uid ^ u64::from(Patched::of(pod).count)
 }
 
 /// Returns how often kubelet has restarted the etcd container.
 pub fn etcd_restarts(pod: &Pod) -> Option<i32> {
-    let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
-    Some(containers.iter().find(|it| it.name == ETCD)?.restart_count)
+    Some(etcd_status(pod)?.restart_count)
 }
 
 /// Returns the pod's IP address, once it has one.
@@ -53,24 +77,28 @@ pub fn process(pod: Option<&Pod>, member_template: MemberTemplate, max_exits: u3
         return Process::Absent;
     };
     let incarnation = incarnation(pod);
-    match container_failure(pod, max_exits) {
-        Some(failure) if pod.metadata.deletion_timestamp.is_none() => Process::Failing {
-            incarnation,
-            member_template,
-            exits: failure.exits,
-            last_words: failure.description,
-        },
-        Some(_) | None => match start_blocker(pod) {
-            Some(why) => Process::NotStarted {
+
+    if !is_terminating(pod) {
+        if let Some(failure) = container_failure(pod, max_exits) {
+            return Process::Failing {
+                incarnation,
+                member_template,
+                exits: failure.exits,
+                last_words: failure.description,
+            };
+        }
+        if let Some(why) = start_blocker(pod) {
+            return Process::NotStarted {
                 incarnation,
                 member_template,
                 why,
-            },
-            None => Process::Running {
-                incarnation,
-                member_template,
-            },
-        },
+            };
+        }
+    }
+
+    Process::Running {
+        incarnation,
+        member_template,
     }
 }
 
@@ -87,82 +115,104 @@ pub struct ContainerFailure {
 
 /// Returns the failure that explains most. An error that does not resolve by itself counts as `max_exits`.
 pub fn container_failure(pod: &Pod, max_exits: u32) -> Option<ContainerFailure> {
-    let status = pod.status.as_ref()?;
-    let all = [&status.container_statuses, &status.init_container_statuses];
-
-    // Check etcd first, because its error is the most useful one.
-    let mut containers: Vec<_> = all.into_iter().flatten().flatten().collect();
+    // etcd comes first, because its error is the most useful one.
+    let mut containers: Vec<_> = all_statuses(pod).collect();
     containers.sort_by_key(|container| container.name != ETCD);
 
     let patched = Patched::of(pod);
-    containers.into_iter().find_map(|container| {
-        let (exits, description) = failed(container, &patched, max_exits)?;
-        Some(ContainerFailure {
-            container: container.name.clone(),
-            exits,
-            restarts: container.restart_count,
-            description,
-        })
-    })
+    containers
+        .into_iter()
+        .find_map(|container| failure(container, &patched, max_exits))
 }
 
-/// Returns why etcd has not started with its current image. Returns `None` if it has, or if the pod is terminating.
-fn start_blocker(pod: &Pod) -> Option<String> {
-    if pod.metadata.deletion_timestamp.is_some() {
+fn failure(
+    container: &ContainerStatus,
+    patched: &Patched,
+    max_exits: u32,
+) -> Option<ContainerFailure> {
+    let failed = |exits, cause: &str| ContainerFailure {
+        container: container.name.clone(),
+        exits,
+        restarts: container.restart_count,
+        description: format!("{}: {cause}", container.name),
+    };
+
+    if let Some(waiting) = waiting(container)
+        && FATAL_REASONS.contains(&waiting.reason)
+    {
+        let cause = format!("{}: {}", waiting.reason, waiting.message);
+        return Some(failed(max_exits, &cause));
+    }
+
+    // An exit of the container from before the patch is no evidence about the new image.
+    if patched.is_old(container) {
         return None;
     }
+    let restarts = patched.restarts(container);
+
+    if let Some(waiting) = waiting(container) {
+        if waiting.reason != CRASH_LOOP {
+            return None;
+        }
+        // The container has exited at least once, although kubelet may not have restarted it yet.
+        let cause = crash_loop_cause(container, waiting);
+        return Some(failed(restarts.max(1), &cause));
+    }
+
+    // A completed init container is not a failure. The restart count does not include this exit yet.
+    let exit = container.state.as_ref()?.terminated.as_ref()?;
+    let has_failed = exit.reason.as_deref() != Some(COMPLETED);
+    has_failed.then(|| failed(restarts + 1, &describe_exit(exit)))
+}
+
+/// The container's own last message says more than kubelet's message about the backoff.
+fn crash_loop_cause(container: &ContainerStatus, waiting: Waiting<'_>) -> String {
+    match last_exit(container) {
+        Some(exit) => describe_exit(exit),
+        None if waiting.message.is_empty() => waiting.reason.to_owned(),
+        None => waiting.message.to_owned(),
+    }
+}
+
+fn describe_exit(exit: &ContainerStateTerminated) -> String {
+    let message = exit.message.as_deref().unwrap_or_default().trim();
+    if !message.is_empty() {
+        return message.to_owned();
+    }
+
+    let reason = exit.reason.as_deref().unwrap_or("terminated");
+    format!("{reason}, exit code {}", exit.exit_code)
+}
+
+/// Returns why etcd has not started with its current image, or `None` if it has.
+fn start_blocker(pod: &Pod) -> Option<String> {
     if Patched::of(pod).is_pending(pod) {
         return Some("kubelet is restarting its containers with their new images".to_owned());
     }
-    let status = pod.status.as_ref();
-    let containers = status.and_then(|it| it.container_statuses.as_ref());
-    let etcd = containers.into_iter().flatten().find(|it| it.name == ETCD);
-    let state = etcd.and_then(|it| it.state.as_ref());
-    let began = |it: &ContainerState| it.running.is_some() || it.terminated.is_some();
-    let ran =
-        etcd.is_some_and(|it| it.restart_count > 0 || it.last_state.as_ref().is_some_and(began));
-    if ran || state.is_some_and(began) {
+    if etcd_status(pod).is_some_and(has_started) {
         return None;
     }
-    let conditions = status.and_then(|it| it.conditions.as_ref());
-    let unscheduled = conditions
-        .into_iter()
-        .flatten()
-        .find(|it| it.type_ == "PodScheduled" && it.status == "False");
-    Some(match unscheduled.and_then(|it| it.message.clone()) {
+
+    Some(match scheduling_failure(pod) {
         Some(why) => format!("its pod cannot be scheduled: {why}"),
         None => "its node is preparing volumes and images".to_owned(),
     })
 }
 
+fn scheduling_failure(pod: &Pod) -> Option<&str> {
+    let scheduled = condition(pod, "PodScheduled")?;
+    if scheduled.status != "False" {
+        return None;
+    }
+    scheduled.message.as_deref()
+}
+
 /// Returns whether a pod cannot pull the image of a container that has never run. Replacing such a pod is safe, because
 /// its member has not started: etcd waits for the sidecar, and both wait for the init containers.
 pub fn stranded(pod: &Pod) -> bool {
-    let status = pod.status.as_ref();
-    let all = [
-        status.and_then(|it| it.container_statuses.as_ref()),
-        status.and_then(|it| it.init_container_statuses.as_ref()),
-    ];
-    let waits = |container: &ContainerStatus| {
-        let waiting = container.state.as_ref().and_then(|it| it.waiting.as_ref());
-        let reason = waiting.and_then(|it| it.reason.as_deref());
-        reason.is_some_and(|it| NO_IMAGE.contains(&it)) && !was_restarted(container)
-    };
-    pod.metadata.deletion_timestamp.is_none() && all.into_iter().flatten().flatten().any(waits)
-}
-
-fn was_restarted(container: &ContainerStatus) -> bool {
-    let before = container.last_state.as_ref();
-    container.restart_count > 0 || before.is_some_and(|it| it.terminated.is_some())
-}
-
-/// Returns whether the etcd container may have had another image before. Pods have a generation from Kubernetes 1.33
-/// on.
-fn may_have_been_edited(pod: &Pod) -> bool {
-    match pod.metadata.generation {
-        Some(generation) if generation > 0 => generation > 1,
-        Some(_) | None => statuses(pod).any(|it| it.name == ETCD && was_restarted(it)),
-    }
+    let has_never_had_image =
+        |container: &ContainerStatus| lacks_image(container) && !was_restarted(container);
+    !is_terminating(pod) && all_statuses(pod).any(has_never_had_image)
 }
 
 /// Returns the template of a pod whose etcd image was changed manually: the pod runs another version than `created`, or
@@ -174,65 +224,93 @@ pub fn manually_changed_template(
     created: Version,
     reported: Option<Version>,
 ) -> Option<MemberTemplate> {
-    if set.is_some() && !may_have_been_edited(pod) {
+    // An older revision's image is unknown, so only the reported version can show a change.
+    let has_current_revision = set.is_some();
+    if has_current_revision && !may_have_been_edited(pod) {
         return None;
     }
-    let reported = reported.filter(|_| !Patched::of(pod).is_pending(pod));
-    let another = reported.is_some_and(|it| it != created);
-    let etcd = |spec: Option<&PodSpec>| {
-        let container = spec?.containers.iter().find(|it| it.name == ETCD)?;
-        container.image.clone()
-    };
-    let template = set.and_then(|it| it.spec.as_ref()?.template.spec.as_ref());
-    let status = pod.status.as_ref();
-    let containers = status.and_then(|it| it.container_statuses.as_ref());
-    let no_image = |it: &ContainerStatus| {
-        let waiting = it.state.as_ref().and_then(|it| it.waiting.as_ref());
-        let reason = waiting.and_then(|it| it.reason.as_deref());
-        it.name == ETCD && reason.is_some_and(|it| NO_IMAGE.contains(&it))
-    };
-    let missing = || set.is_some() && containers.into_iter().flatten().any(no_image);
-    let changed = (another || missing()) && etcd(pod.spec.as_ref()) != etcd(template);
-    changed.then(|| MemberTemplate {
+
+    // During an in-place restart, the previous etcd still responds.
+    let is_restarting = Patched::of(pod).is_pending(pod);
+    let reported = if is_restarting { None } else { reported };
+
+    // Another image name alone proves nothing, because a webhook can redirect all images to a mirror.
+    let runs_other_version = reported.is_some_and(|reported| reported != created);
+    let cannot_pull = has_current_revision && etcd_status(pod).is_some_and(lacks_image);
+    if !runs_other_version && !cannot_pull {
+        return None;
+    }
+
+    let template = set.and_then(|set| set.spec.as_ref()?.template.spec.as_ref());
+    let has_other_image = pod.spec.as_ref().and_then(etcd_image) != template.and_then(etcd_image);
+    has_other_image.then(|| MemberTemplate {
         version: reported.unwrap_or(created),
         template: TemplateHash::manually_changed(),
     })
 }
 
-fn failed(container: &ContainerStatus, patched: &Patched, max_exits: u32) -> Option<(u32, String)> {
-    let state = container.state.as_ref()?;
-    let restarts = patched.restarts(container);
-    // An exit of the container from before the patch is no evidence about the new image.
-    let counts = !patched.is_old(container);
-    let name = &container.name;
-    if let Some(waiting) = &state.waiting {
-        let reason = waiting.reason.as_deref().unwrap_or_default();
-        let message = waiting.message.as_deref().unwrap_or_default();
-        if FATAL_REASONS.contains(&reason) {
-            return Some((max_exits, format!("{name}: {reason}: {message}")));
-        }
-        if reason == CRASH_LOOP && counts {
-            let last = container.last_state.as_ref().and_then(termination);
-            let of_kubelet = if message.is_empty() { reason } else { message };
-            let last = last.map_or_else(|| of_kubelet.to_owned(), |(_, words)| words);
-            return Some((restarts.max(1), format!("{name}: {last}")));
-        }
-        return None;
+/// Returns whether the etcd container may have had another image before. Pods have a generation from Kubernetes 1.33
+/// on. Before that, only the restart that an edit causes is visible.
+fn may_have_been_edited(pod: &Pod) -> bool {
+    match pod.metadata.generation {
+        Some(1) => false,
+        Some(2..) => true,
+        Some(..=0) | None => etcd_status(pod).is_some_and(was_restarted),
     }
-    let (failed, words) = termination(state)?;
-    // A completed init container is not a failure.
-    (failed && counts).then(|| (restarts + 1, format!("{name}: {words}")))
 }
 
-/// Returns whether a terminated container failed, and its termination message.
-fn termination(state: &ContainerState) -> Option<(bool, String)> {
-    let termination = state.terminated.as_ref()?;
-    let reason = termination.reason.as_deref().unwrap_or("terminated");
-    let words = match termination.message.as_deref().map(str::trim) {
-        Some(message) if !message.is_empty() => message.to_owned(),
-        Some(_) | None => format!("{reason}, exit code {}", termination.exit_code),
-    };
-    Some((reason != "Completed", words))
+fn is_terminating(pod: &Pod) -> bool {
+    pod.metadata.deletion_timestamp.is_some()
+}
+
+fn etcd_image(spec: &PodSpec) -> Option<&str> {
+    let mut containers = spec.containers.iter();
+    let etcd = containers.find(|container| container.name == ETCD)?;
+    etcd.image.as_deref()
+}
+
+fn etcd_status(pod: &Pod) -> Option<&ContainerStatus> {
+    statuses(pod).find(|container| container.name == ETCD)
+}
+
+/// Returns the statuses of the containers, and then those of the init containers.
+fn all_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    let status = pod.status.as_ref();
+    let init_containers = status.and_then(|status| status.init_container_statuses.as_ref());
+    statuses(pod).chain(init_containers.into_iter().flatten())
+}
+
+/// Why kubelet has not started a container.
+#[derive(Clone, Copy)]
+struct Waiting<'a> {
+    reason: &'a str,
+    message: &'a str,
+}
+
+fn waiting(container: &ContainerStatus) -> Option<Waiting<'_>> {
+    let waiting = container.state.as_ref()?.waiting.as_ref()?;
+    Some(Waiting {
+        reason: waiting.reason.as_deref().unwrap_or_default(),
+        message: waiting.message.as_deref().unwrap_or_default(),
+    })
+}
+
+fn lacks_image(container: &ContainerStatus) -> bool {
+    waiting(container).is_some_and(|waiting| NO_IMAGE.contains(&waiting.reason))
+}
+
+fn last_exit(container: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    container.last_state.as_ref()?.terminated.as_ref()
+}
+
+fn was_restarted(container: &ContainerStatus) -> bool {
+    container.restart_count > 0 || last_exit(container).is_some()
+}
+
+fn has_started(container: &ContainerStatus) -> bool {
+    let mut states = container.state.iter().chain(&container.last_state);
+    container.restart_count > 0
+        || states.any(|state| state.running.is_some() || state.terminated.is_some())
 }
 
 #[cfg(test)]

@@ -1,6 +1,26 @@
 //! Decides whether a reconcile runs the upgrade engine, and towards which version.
+//!
+//! **A version change starts only with the rollout's permit, after the Etcd's objects are applied, and not during a move.**
+//!
+//! # Why the invariant holds
+//!
+//! - Only [`RollPlan::ChangeVersion`] lets the engine restart members on another version than the pod template has, and
+//!   only [`Permit::Roll`] leads to that plan.
+//! - [`RULES`] lists the preconditions of the engine, apart from the permit. All are checked before any plan that runs it.
+//!
+//! The plan selects no member. The engine decides which member may restart, and when, and it enforces a halt.
+//!
+//! # Races
+//!
+//! *The spec changes during a version change.* Normally one restart applies both. A blocked version change that has
+//! restarted no member lets the spec change go first; see [`Goal::SpecOnly`].
+//!
+//! *A move begins while a member is being replaced.* The engine keeps running until that member is verified, so that the
+//! move does not wait beside a member that is down.
+//!
+//! *The operator restarts.* No plan is stored. Each reconcile derives it from the pods and from the engine's record.
 
-use druid_api::UpgradeStatus;
+use druid_api::{Time, UpgradeStatus};
 use druid_upgrade::etcd::cluster::{AlarmKind, ClusterState, Process};
 use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_upgrade::etcd::version::{Direction, Version};
@@ -75,112 +95,228 @@ pub enum RollPlan {
     ChangeVersion(Version),
 }
 
+/// What the members are to be updated to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Goal {
+    /// The current spec on the version of the pod template. Any version change waits.
+    SpecOnly,
+    /// The pod template, which already has the next version. Members can still be on their way to that version.
+    Template,
+    /// Another version than the pod template has.
+    OtherVersion,
+}
+
+/// A reason not to run the engine. Returns `None` if it does not apply, and otherwise the plan to follow instead.
+type Rule = fn(&RollInputs<'_>, Goal) -> Option<RollPlan>;
+
+/// The rules, in order.
+const RULES: [Rule; 5] = [
+    require_applied_spec,
+    require_remaining_work,
+    require_unshared_cluster,
+    require_observable_members,
+    require_first_pods,
+];
+
 impl RollInputs<'_> {
     /// Plans the reconcile.
     pub fn plan(&self, now: Timestamp) -> RollPlan {
-        let Self { spec, record, .. } = self;
-        if !self.is_applied || spec.replicas == 0 || spec.suspended {
-            return RollPlan::Hold;
-        }
-        let updates_spec = self.permit == Permit::KeepVersion || self.is_spec_first(now);
-        let keeps_version = updates_spec || self.next == self.template.version;
-        let is_updated = keeps_version && !self.has_outdated_pods();
-        let is_done = record.phase == Phase::Done;
-        let is_confirmed = is_done && record.current.is_none() && record.to == *self.template;
-        if is_updated && (is_confirmed || record.attempt == 0) {
-            return RollPlan::UpToDate;
-        }
-        if self.role.is_shared() && record.current.is_none() {
-            return if is_updated && is_done {
-                RollPlan::UpToDate
-            } else {
-                RollPlan::WaitForMove
-            };
-        }
-        match self.readiness {
-            None => return RollPlan::TryReadinessUpdate,
-            Some(ReadinessUpdate::InProgress) if is_updated => return RollPlan::UpToDate,
-            Some(ReadinessUpdate::InProgress) => return RollPlan::Hold,
-            // The engine cannot confirm such an update.
-            Some(ReadinessUpdate::Done) if is_updated && is_done => return RollPlan::UpToDate,
-            Some(ReadinessUpdate::Done | ReadinessUpdate::NotApplicable) => {}
-        }
-        if record.attempt == 0 && self.pods.len() < usize::from(spec.replicas) {
-            return RollPlan::Hold;
-        }
-        let continues_change = !is_done && record.direction() != Direction::Same;
-        match self.permit {
-            _ if updates_spec || keeps_version && !continues_change => RollPlan::UpdateSpec,
-            Permit::KeepVersion => RollPlan::UpdateSpec,
-            Permit::Nothing => RollPlan::WaitForRollout,
-            Permit::Snapshot => RollPlan::Prepare(self.next),
-            Permit::Roll => RollPlan::ChangeVersion(self.next),
-        }
+        let goal = goal(self, now);
+        RULES
+            .iter()
+            .find_map(|rule| rule(self, goal))
+            .unwrap_or_else(|| engine_plan(self, goal))
     }
 
     fn has_outdated_pods(&self) -> bool {
-        self.pods.iter().any(|it| it != self.template)
+        self.pods.iter().any(|pod| pod != self.template)
     }
 
-    /// Returns whether a spec change overtakes the version change. Normally one restart applies both. But if the
-    /// version change is blocked, the spec change may be the remedy, or urgent in itself.
-    fn is_spec_first(&self, now: Timestamp) -> bool {
-        let (record, version) = (self.record, self.template.version);
-        let has_one_version = self.pods.iter().all(|it| it.version == version);
-        if record.phase == Phase::Done || !has_one_version {
-            return false;
-        }
-        if record.direction() == Direction::Same {
-            // The rollback of an unfinished upgrade may be what the failing members need.
-            let is_rollback = record.mixed.is_some() && self.next < version;
-            return record.to.version == version && !is_rollback;
-        }
-        let is_untouched = !record.touched && record.current.is_none();
-        is_untouched && self.has_outdated_pods() && self.is_blocked(now)
+    /// Returns whether every existing pod has the goal. The engine may still have to verify them.
+    fn are_pods_updated(&self, goal: Goal) -> bool {
+        goal != Goal::OtherVersion && !self.has_outdated_pods()
     }
 
-    fn is_blocked(&self, now: Timestamp) -> bool {
-        let record = self.record;
-        if let Some(halt) = &record.halt {
-            // Another attempt ends the halt, so it takes manual intervention: a later spec, or an acknowledgement.
-            let has_intervened = record.to.template != self.template.template
-                || record.is_acknowledged(self.acknowledged);
-            return matches!(halt, Halt::SnapshotFailed { .. }) && has_intervened;
-        }
-        let phase = self
-            .status
-            .and_then(|it| StatusPhase::read(it.phase.as_deref()?));
-        let deadline = self.status.and_then(|it| it.waiting_until.as_ref()?.at());
-        let grace = if phase == Some(StatusPhase::Waiting) {
-            SignedDuration::ZERO
-        } else {
-            SLOW_STEP
-        };
-        self.permit != Permit::Roll
-            || self.has_failing_pod
-            || phase == Some(StatusPhase::Refused)
-            || deadline.is_some_and(|it| now.duration_since(it) > grace)
+    fn has_never_updated(&self) -> bool {
+        self.record.attempt == 0
+    }
+
+    fn is_attempt_done(&self) -> bool {
+        self.record.phase == Phase::Done
+    }
+
+    fn is_replacing_member(&self) -> bool {
+        self.record.current.is_some()
     }
 }
 
-/// Returns whether a member that does not respond gets the current spec although the update is blocked. That spec may
-/// be the fix for the blocker, and the template is always safe for a recreated pod. The member gets a later version
-/// this way only to regain the quorum.
+fn goal(inputs: &RollInputs<'_>, now: Timestamp) -> Goal {
+    if inputs.permit == Permit::KeepVersion || is_spec_first(inputs, now) {
+        Goal::SpecOnly
+    } else if inputs.next == inputs.template.version {
+        Goal::Template
+    } else {
+        Goal::OtherVersion
+    }
+}
+
+/// A restarted pod would otherwise be created from an outdated StatefulSet, or not at all.
+fn require_applied_spec(inputs: &RollInputs<'_>, _: Goal) -> Option<RollPlan> {
+    let is_active = inputs.spec.replicas > 0 && !inputs.spec.suspended;
+    (!inputs.is_applied || !is_active).then_some(RollPlan::Hold)
+}
+
+/// Updated pods are not enough: the engine must also have verified them, unless they were created with this template.
+fn require_remaining_work(inputs: &RollInputs<'_>, goal: Goal) -> Option<RollPlan> {
+    let is_verified = inputs.is_attempt_done()
+        && !inputs.is_replacing_member()
+        && inputs.record.to == *inputs.template;
+
+    let needs_no_verification = is_verified || inputs.has_never_updated();
+    (inputs.are_pods_updated(goal) && needs_no_verification).then_some(RollPlan::UpToDate)
+}
+
+/// The engine knows only this Etcd's members, so it cannot protect a quorum that depends on others.
+fn require_unshared_cluster(inputs: &RollInputs<'_>, goal: Goal) -> Option<RollPlan> {
+    if !inputs.role.is_shared() || inputs.is_replacing_member() {
+        return None;
+    }
+
+    if inputs.are_pods_updated(goal) && inputs.is_attempt_done() {
+        Some(RollPlan::UpToDate)
+    } else {
+        Some(RollPlan::WaitForMove)
+    }
+}
+
+/// The engine would wait forever for members that it cannot observe, and it cannot verify an update that has bypassed it.
+fn require_observable_members(inputs: &RollInputs<'_>, goal: Goal) -> Option<RollPlan> {
+    let Some(readiness) = inputs.readiness else {
+        return Some(RollPlan::TryReadinessUpdate);
+    };
+
+    let is_updated = inputs.are_pods_updated(goal);
+    match readiness {
+        ReadinessUpdate::InProgress if is_updated => Some(RollPlan::UpToDate),
+        ReadinessUpdate::InProgress => Some(RollPlan::Hold),
+        ReadinessUpdate::Done if is_updated && inputs.is_attempt_done() => Some(RollPlan::UpToDate),
+        ReadinessUpdate::Done | ReadinessUpdate::NotApplicable => None,
+    }
+}
+
+/// The first attempt waits until the StatefulSet has created all pods. A later one may itself have deleted a pod.
+fn require_first_pods(inputs: &RollInputs<'_>, _: Goal) -> Option<RollPlan> {
+    let lacks_pods = inputs.pods.len() < usize::from(inputs.spec.replicas);
+    (inputs.has_never_updated() && lacks_pods).then_some(RollPlan::Hold)
+}
+
+/// Only a version change depends on the rollout.
+fn engine_plan(inputs: &RollInputs<'_>, goal: Goal) -> RollPlan {
+    let changes_version = match goal {
+        Goal::SpecOnly => false,
+        Goal::Template => !inputs.is_attempt_done() && inputs.record.direction() != Direction::Same,
+        Goal::OtherVersion => true,
+    };
+    if !changes_version {
+        return RollPlan::UpdateSpec;
+    }
+
+    match inputs.permit {
+        Permit::KeepVersion => RollPlan::UpdateSpec,
+        Permit::Nothing => RollPlan::WaitForRollout,
+        Permit::Snapshot => RollPlan::Prepare(inputs.next),
+        Permit::Roll => RollPlan::ChangeVersion(inputs.next),
+    }
+}
+
+/// Returns whether a spec change goes before the version change. That requires an unfinished attempt, and that all pods
+/// have the version of the pod template.
+fn is_spec_first(inputs: &RollInputs<'_>, now: Timestamp) -> bool {
+    let version = inputs.template.version;
+    let has_one_version = inputs.pods.iter().all(|pod| pod.version == version);
+    if inputs.is_attempt_done() || !has_one_version {
+        return false;
+    }
+
+    if inputs.record.direction() == Direction::Same {
+        continues_spec_update(inputs)
+    } else {
+        overtakes_version_change(inputs, now)
+    }
+}
+
+/// A spec update in progress finishes first, except before the rollback of an unfinished upgrade. That rollback may be
+/// what the failing members need.
+fn continues_spec_update(inputs: &RollInputs<'_>) -> bool {
+    let version = inputs.template.version;
+    let has_unfinished_upgrade = inputs.record.mixed.is_some();
+    let is_rollback = has_unfinished_upgrade && inputs.next < version;
+    inputs.record.to.version == version && !is_rollback
+}
+
+/// The spec change may be the remedy for the blocker, or urgent in itself.
+fn overtakes_version_change(inputs: &RollInputs<'_>, now: Timestamp) -> bool {
+    let has_restarted_member = inputs.record.touched || inputs.is_replacing_member();
+    if has_restarted_member || !inputs.has_outdated_pods() {
+        return false;
+    }
+
+    match &inputs.record.halt {
+        Some(halt) => may_end_halt(inputs, halt),
+        None => inputs.permit != Permit::Roll || inputs.has_failing_pod || is_stuck(inputs, now),
+    }
+}
+
+/// The spec update would be a new attempt, which ends the halt. That is acceptable only after a failed snapshot, and only if
+/// the user has changed the spec since, or has acknowledged the halt.
+fn may_end_halt(inputs: &RollInputs<'_>, halt: &Halt) -> bool {
+    let halted_spec_hash = &inputs.record.to.template;
+    let has_spec_changed = *halted_spec_hash != inputs.template.template;
+    let has_intervened = has_spec_changed || inputs.record.is_acknowledged(inputs.acknowledged);
+
+    matches!(halt, Halt::SnapshotFailed { .. }) && has_intervened
+}
+
+/// Returns whether the status reports that the attempt was refused, or is overdue.
+fn is_stuck(inputs: &RollInputs<'_>, now: Timestamp) -> bool {
+    let Some(status) = inputs.status else {
+        return false;
+    };
+
+    let grace = match status.phase.as_deref().and_then(StatusPhase::read) {
+        Some(StatusPhase::Refused) => return true,
+        // The attempt waits for a precondition, which may never hold. The steps of the other phases end by themselves.
+        Some(StatusPhase::Waiting) => SignedDuration::ZERO,
+        Some(_) | None => SLOW_STEP,
+    };
+    let deadline = status.waiting_until.as_ref().and_then(Time::at);
+    deadline.is_some_and(|deadline| now.duration_since(deadline) > grace)
+}
+
+/// Returns whether a member that is down gets the current spec although the update is blocked. That spec may be the fix
+/// for the blocker, and the template is always safe for a recreated pod.
 pub fn needs_spec_now(
     process: &Process,
     template: &MemberTemplate,
     spec: &Spec,
     cluster: &ClusterState,
 ) -> bool {
-    let Some(old) = process.member_template().filter(|_| process.is_down()) else {
+    let Some(old) = process.member_template() else {
         return false;
     };
+    if !process.is_down() || spec.upgrade.paused || cluster.has_alarm(AlarmKind::Corrupt) {
+        return false;
+    }
+
+    // A manual change of the pod is the user's own repair.
+    let has_outdated_spec =
+        old.template != template.template && old.template != TemplateHash::manually_changed();
+
+    // The member gets a later version this way only to regain the quorum.
+    let is_upgrade = old.version < template.version;
     let may_upgrade = cluster.leader().is_none() && !spec.upgrade.hold_last;
-    !spec.upgrade.paused
-        && !cluster.has_alarm(AlarmKind::Corrupt)
-        && old.template != template.template
-        && old.template != TemplateHash::manually_changed()
-        && (old.version >= template.version || may_upgrade)
+
+    has_outdated_spec && (!is_upgrade || may_upgrade)
 }
 
 #[cfg(test)]

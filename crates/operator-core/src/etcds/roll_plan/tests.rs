@@ -1,6 +1,5 @@
 //! Tests for `etcds::roll_plan`.
 
-use druid_api::Time;
 use druid_upgrade::etcd::cluster::{Alarm, Answered};
 use druid_upgrade::etcd::member::MemberId;
 use druid_upgrade::etcd::member_template::TemplateHash;
