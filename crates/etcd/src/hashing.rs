@@ -19,13 +19,12 @@ use druid_common::web::HttpClient;
 use druid_etcd_format::Revision;
 use druid_etcd_format::offline_hash::hash_kv;
 use druid_upgrade::etcd::member::MemberId;
+use druid_util::routes::SidecarRoute;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::live_database::{LiveReadError, MIN_PAUSED_BYTES, TURN, Transaction};
 use super::{Client, Error, HashKv, Kind, MemberStatus};
 
-/// The sidecar's route for [`Client::hash`]. Its parameters are `member` and `revision`.
-pub const ROUTE: &str = "/member/hash";
 /// etcd hashes a smaller database itself. It needs milliseconds, and its snapshot stream could end within the buffers.
 pub const MIN_OFFLOADED_BYTES: u64 = MIN_PAUSED_BYTES;
 
@@ -197,7 +196,8 @@ async fn request(
     revision: i64,
     deadline: Duration,
 ) -> Result<HashKv, NoHash> {
-    let url = format!("{base}{ROUTE}?member={member}&revision={revision}");
+    let route = SidecarRoute::Hash;
+    let url = format!("{base}{route}?member={member}&revision={revision}");
     let answer = http.get(&url, deadline).await.map_err(NoHash::hasher)?;
     if !answer.status.is_success() {
         return Err(NoHash::Hasher(format!("{url} returned {}", answer.status)));

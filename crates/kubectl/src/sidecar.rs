@@ -17,11 +17,10 @@ use druid_operator_core::ops_task::{
 use druid_operator_core::render::Spec;
 use druid_operator_core::status::Lookup;
 use druid_sidecar_core::member::{merge, parse_answer};
-use druid_sidecar_core::recovery::test_restore::{CAPACITY_ROUTE, LATEST_ROUTE};
 use druid_upgrade::etcd::cluster::ClusterState;
 use druid_upgrade::etcd::member::MemberName;
 use druid_util::lines::{MAX_ERROR_CHARS, excerpt};
-use druid_util::routes::LEASE_UID_HEADER;
+use druid_util::routes::{LEASE_UID_HEADER, SidecarRoute};
 use futures_util::future::join_all;
 use http::request::{Builder, Request};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -124,7 +123,13 @@ impl Cluster {
             let request = async {
                 let client = client.as_ref().map_err(Clone::clone)?;
                 let pod = spec.pod(at);
-                let answers = self.ask(client, spec, &pod, "/member", MEMBER_TIMEOUT);
+                let answers = self.ask(
+                    client,
+                    spec,
+                    &pod,
+                    SidecarRoute::Member.path(),
+                    MEMBER_TIMEOUT,
+                );
                 answers
                     .await
                     .map_err(|error| error.to_string())
@@ -166,7 +171,10 @@ impl Cluster {
         };
 
         let parse = |body: &[u8]| Ok(serde_json::from_slice(body)?);
-        match self.query_store(&spec, "/backup/access", parse).await {
+        match self
+            .query_store(&spec, SidecarRoute::StoreAccess.path(), parse)
+            .await
+        {
             Ok(access) => Lookup::Found(access),
             Err(error) => Lookup::Unknown(error.to_string()),
         }
@@ -179,7 +187,12 @@ impl Cluster {
         detail: Detail,
     ) -> Result<Catalog, NoCatalog> {
         let spec = spec_for_listing(etcd)?;
-        let route = format!("/snapshot/latest?{}={}", Detail::PARAMETER, detail.as_str());
+        let route = format!(
+            "{}?{}={}",
+            SidecarRoute::LatestSnapshots,
+            Detail::PARAMETER,
+            detail.as_str()
+        );
 
         let catalog = self.query_store(&spec, &route, parse_catalog).await;
         catalog.map_err(|error| match &error {
@@ -240,7 +253,13 @@ impl Cluster {
     /// Succeeds if the sidecar responds with any status. The route waits neither for etcd nor for the store.
     async fn probe(&self, client: &Client, spec: &Spec, pod: &str) -> Result<(), QueryError> {
         let (status, body) = self
-            .ask(client, spec, pod, "/backup/healthz", HEALTH_TIMEOUT)
+            .ask(
+                client,
+                spec,
+                pod,
+                SidecarRoute::BackupHealth.path(),
+                HEALTH_TIMEOUT,
+            )
             .await?;
         match api_server_error(&body) {
             Some(message) => Err(QueryError::ApiServer { status, message }),
@@ -262,7 +281,13 @@ impl Cluster {
         let pods = (0..spec.replicas).map(|at| spec.pod(at));
         let asked = pods.map(async |pod| {
             let says = match self
-                .ask(&client, spec, &pod, "/healthz", HEALTH_TIMEOUT)
+                .ask(
+                    &client,
+                    spec,
+                    &pod,
+                    SidecarRoute::Health.path(),
+                    HEALTH_TIMEOUT,
+                )
                 .await
             {
                 Ok((status, body)) => SidecarRole::through(status, &body),
@@ -272,7 +297,13 @@ impl Cluster {
         });
         let answers: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
         for pod in answering(&answers) {
-            let answer = self.ask(&client, spec, pod, CAPACITY_ROUTE, HEALTH_TIMEOUT);
+            let answer = self.ask(
+                &client,
+                spec,
+                pod,
+                SidecarRoute::Capacity.path(),
+                HEALTH_TIMEOUT,
+            );
             if let Ok((status, body)) = answer.await
                 && let Ok(capacity) = restore_check(status, &body)
             {
@@ -317,7 +348,13 @@ impl Cluster {
         spec: &Spec,
         leader: Result<&str, TaskFailure>,
     ) -> Result<Latest, TaskFailure> {
-        let listed = self.ask(client, spec, leader?, "/snapshot/latest", LIST_TIMEOUT);
+        let listed = self.ask(
+            client,
+            spec,
+            leader?,
+            SidecarRoute::LatestSnapshots.path(),
+            LIST_TIMEOUT,
+        );
         let (status, body) = listed
             .await
             .map_err(|error| TaskFailure::BackupsUnknown(error.to_string()))?;
@@ -331,7 +368,7 @@ impl Cluster {
         pod: &str,
         leases: &Lookup<Vec<Lease>>,
     ) -> Response {
-        let mut request = self.proxy_request(spec, pod, LATEST_ROUTE);
+        let mut request = self.proxy_request(spec, pod, SidecarRoute::Restorable.path());
         if let Some(uid) = lease_uid(spec, pod, leases) {
             request = request.header(LEASE_UID_HEADER, uid);
         }

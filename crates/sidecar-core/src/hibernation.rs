@@ -27,9 +27,6 @@ use std::time::Duration;
 use druid_etcd_format::Revision;
 use serde_json::{Value, json};
 
-/// The sidecar's route that returns `true` during a hibernation, and `false` otherwise.
-pub const ROUTE: &str = "/member/hibernating";
-
 /// The annotation of a member Lease that contains the member's revision when it stopped. A heartbeat removes it.
 pub const LAST_REVISION: &str = "druid.gardener.cloud/hibernated-at-revision";
 

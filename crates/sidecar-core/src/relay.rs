@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 pub use responder::{Action, Responder};
-pub use sidecar_request::{RESTORE_TEST_ROUTE, SidecarReply, SidecarRequest};
+pub use sidecar_request::{SidecarReply, SidecarRequest};
 
 /// Every annotation of the relay starts with this. The annotation of exactly this name is the capability marker.
 pub const PREFIX: &str = "druid.gardener.cloud/relay";

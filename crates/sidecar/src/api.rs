@@ -11,18 +11,14 @@ use druid_backup_core::snapshotter::Denial;
 use druid_backup_core::verification::{Cause, Verdict};
 use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_etcd::compare::hash_timeout;
-use druid_etcd::{hashing, observe};
+use druid_etcd::observe;
 use druid_etcd_format::Revision;
-use druid_sidecar_core::auth::service_gate;
+use druid_sidecar_core::handshake;
 use druid_sidecar_core::initialize::ValidationMode;
 use druid_sidecar_core::member::MemberResponse;
 use druid_sidecar_core::metrics::Gauge;
-use druid_sidecar_core::recovery::test_restore::{
-    CAPACITY_ROUTE, Capacity, LATEST_ROUTE, POINT_ROUTE, PREPARE_ROUTE, RestoreTarget,
-};
-use druid_sidecar_core::relay::RESTORE_TEST_ROUTE;
-use druid_sidecar_core::{handshake, hibernation};
-use druid_util::routes::{Access, ERROR_CODE_HEADER, Listener};
+use druid_sidecar_core::recovery::test_restore::{Capacity, RestoreTarget};
+use druid_util::routes::{Access, ERROR_CODE_HEADER, Listener, SidecarRoute};
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
@@ -117,10 +113,14 @@ impl Api {
     pub(super) async fn route(&self, request: &Request<()>) -> ServerResponse {
         let uri = request.uri();
         let query = uri.query().unwrap_or_default();
-        match uri.path() {
-            "/healthz" => self.healthz().await,
-            "/backup/healthz" => self.backup_healthz(),
-            "/initialization/start" => {
+        let Some(route) = SidecarRoute::from_path(uri.path()) else {
+            return serve::not_found();
+        };
+
+        match route {
+            SidecarRoute::Health => self.healthz().await,
+            SidecarRoute::BackupHealth => self.backup_healthz(),
+            SidecarRoute::StartInitialization => {
                 self.seed().replay.end_isolation();
                 self.initialization.start(StartRequest {
                     mode: mode(query),
@@ -128,60 +128,62 @@ impl Api {
                 });
                 serve::empty(StatusCode::OK)
             }
-            "/initialization/status" => self.initialization_status(query).await,
-            service_gate::ROUTE => self.service_gates().await,
-            hibernation::ROUTE => {
+            SidecarRoute::InitializationStatus => self.initialization_status(query).await,
+            SidecarRoute::ServiceGate => self.service_gates().await,
+            SidecarRoute::Hibernating => {
                 let is_requested = self.hibernation.is_requested().await;
                 serve::text(StatusCode::OK, is_requested.to_string())
             }
-            "/config" => self.config().await,
-            "/config/mounted" => match self.source.text() {
+            SidecarRoute::Config => self.config().await,
+            SidecarRoute::MountedConfig => match self.source.text() {
                 Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),
                 Err(error) => internal_error(error),
             },
-            "/metrics" => self.metrics().await,
-            "/member" => self.member().await,
-            "/member/metrics" => self.member_metrics().await,
-            "/member/files" => self.member_files().await,
-            hashing::ROUTE => self.hash(query).await,
-            delegate::HISTORY => self.history(query).await,
-            "/snapshot/full" => match is_final(query) {
+            SidecarRoute::Metrics => self.metrics().await,
+            SidecarRoute::Member => self.member().await,
+            SidecarRoute::MemberMetrics => self.member_metrics().await,
+            SidecarRoute::MemberFiles => self.member_files().await,
+            SidecarRoute::Hash => self.hash(query).await,
+            SidecarRoute::MemberHistory => self.history(query).await,
+            SidecarRoute::FullSnapshot => match is_final(query) {
                 Ok(is_final) => {
                     self.snapshot(request, async move |it| it.full(is_final).await)
                         .await
                 }
                 Err(error) => serve::text(StatusCode::BAD_REQUEST, format!("{error}\n")),
             },
-            "/snapshot/delta" => self.snapshot(request, async |it| it.delta().await).await,
-            "/snapshot/verify" => match parameter(query, "name") {
-                Some(name) if !name.is_empty() => {
-                    let name = name.to_owned();
-                    self.snapshot(request, async move |it| it.verify(name).await)
-                        .await
-                }
-                Some(_) | None => {
-                    let why = "missing parameter: use /snapshot/verify?name=NAME\n";
-                    serve::text(StatusCode::BAD_REQUEST, why)
-                }
-            },
-            LATEST_ROUTE => self.restorable(RestoreTarget::default()).await,
-            POINT_ROUTE => match RestoreTarget::parse(query) {
+            SidecarRoute::DeltaSnapshot => {
+                self.snapshot(request, async |it| it.delta().await).await
+            }
+            SidecarRoute::VerifySnapshot => self.verify_snapshot(request, query).await,
+            SidecarRoute::Restorable => self.restorable(RestoreTarget::default()).await,
+            SidecarRoute::RestorablePoint => match RestoreTarget::parse(query) {
                 Some(target) => self.restorable(target).await,
                 None => serve::text(StatusCode::BAD_REQUEST, INVALID_TARGET),
             },
-            PREPARE_ROUTE => self.prepare_restore(query).await,
-            RESTORE_TEST_ROUTE => self.restore_test().await,
-            CAPACITY_ROUTE => match self.capacity().await {
+            SidecarRoute::PrepareRestore => self.prepare_restore(query).await,
+            SidecarRoute::RestoreTest => self.restore_test().await,
+            SidecarRoute::Capacity => match self.capacity().await {
                 Ok(capacity) => json(StatusCode::OK, &json!(capacity)),
                 Err(error) => internal_error(error),
             },
-            "/backup/access" => self.access().await,
-            "/snapshot/latest" => match parameter(query, Detail::PARAMETER) {
+            SidecarRoute::StoreAccess => self.access().await,
+            SidecarRoute::LatestSnapshots => match parameter(query, Detail::PARAMETER) {
                 Some(detail) => self.catalog(detail).await,
                 None => self.latest(request).await,
             },
-            _ => serve::not_found(),
         }
+    }
+
+    async fn verify_snapshot(&self, request: &Request<()>, query: &str) -> ServerResponse {
+        let Some(name) = parameter(query, "name").filter(|name| !name.is_empty()) else {
+            let why = "missing parameter: use /snapshot/verify?name=NAME\n";
+            return serve::text(StatusCode::BAD_REQUEST, why);
+        };
+
+        let name = name.to_owned();
+        self.snapshot(request, async move |snapshots| snapshots.verify(name).await)
+            .await
     }
 
     /// Returns whether the local member is the leader, after refreshing its status. With the periodic poll alone, zero
@@ -343,7 +345,11 @@ impl Api {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
         if !self.is_leader().await && !request.headers().contains_key(delegate::HEADER) {
-            match self.delegate.try_forward("/snapshot/latest").await {
+            match self
+                .delegate
+                .try_forward(SidecarRoute::LatestSnapshots.path())
+                .await
+            {
                 Ok(answer) => return answer,
                 Err(why) => tracing::info!(
                     why = why.to_string(),

@@ -19,9 +19,10 @@ use druid_sidecar_core::defragment::{
     require_links, require_same_version,
 };
 use druid_sidecar_core::maintenance::DefragmentRequest;
-use druid_sidecar_core::recovery::test_restore::{CAPACITY_ROUTE, Capacity};
+use druid_sidecar_core::recovery::test_restore::Capacity;
 use druid_upgrade::etcd::cluster::ClusterState;
 use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_util::routes::SidecarRoute;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use thiserror::Error;
@@ -179,7 +180,10 @@ impl Defragmenter {
     async fn free_space_of(&self, member: &Client) -> Option<u64> {
         let (http, base) = self.sidecars.at(member.endpoint().as_str()).ok()?;
         let answer = http
-            .get(&format!("{base}{CAPACITY_ROUTE}"), REQUEST_TIMEOUT)
+            .get(
+                &format!("{base}{}", SidecarRoute::Capacity),
+                REQUEST_TIMEOUT,
+            )
             .await
             .ok()?;
         Some(serde_json::from_slice::<Capacity>(&answer.body).ok()?.free)

@@ -8,6 +8,7 @@ use druid_common::web::serve::{self, ServerResponse};
 use druid_common::web::{HttpClient, HttpError, Trust};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::history::{PeerAnswer, parse_peer_answer};
+use druid_util::routes::SidecarRoute;
 use http::{Request, StatusCode};
 use http_body_util::Full;
 use thiserror::Error;
@@ -16,8 +17,6 @@ use super::clients::Clients;
 
 /// The timeout of each request that locates the leader's sidecar.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// The route that reports whether a member has ever run.
-pub(crate) const HISTORY: &str = "/member/history";
 /// This is short, because the query is retried soon.
 const HISTORY_DEADLINE: Duration = Duration::from_secs(2);
 /// The peer may have to read its entire WAL.
@@ -137,7 +136,10 @@ impl Delegate {
     ) -> Result<PeerAnswer, DelegateError> {
         let (http_client, base) = self.at(peer_url)?;
         match http_client
-            .get(&format!("{base}{HISTORY}{query}"), deadline)
+            .get(
+                &format!("{base}{}{query}", SidecarRoute::MemberHistory),
+                deadline,
+            )
             .await
         {
             Ok(answer) => Ok(parse_peer_answer(answer.status.as_u16(), &answer.body)),
@@ -244,7 +246,7 @@ mod tests {
                     "application/json",
                     format!("{{\"asked\":\"{}\"}}", request.uri()),
                 ),
-                HISTORY => serve::text(
+                "/member/history" => serve::text(
                     StatusCode::OK,
                     r#"{"member":"b","cluster":"1f","ran":true}"#,
                 ),

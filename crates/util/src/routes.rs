@@ -3,6 +3,8 @@
 //! The server passes a request to its handler only if this table has its path and the caller meets its access rule. A new
 //! route is therefore unreachable until it is listed here. The threat model's table is generated from [`ROUTES`].
 
+use std::fmt;
+
 /// Carries the UID of the member Lease, which shows that the caller may read that Lease. `kubectl druid` cannot present
 /// a certificate, because the API server proxies its requests.
 pub const LEASE_UID_HEADER: &str = "druid-lease-uid";
@@ -19,6 +21,78 @@ pub enum Listener {
     Webhook,
     /// `druid snapshot --metrics-address`.
     Snapshot,
+}
+
+/// A route of the sidecar, whose server matches this enum exhaustively. [`ROUTES`] describes each route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SidecarRoute {
+    Health,
+    Metrics,
+    Config,
+    MountedConfig,
+    Member,
+    MemberMetrics,
+    MemberFiles,
+    MemberHistory,
+    Capacity,
+    BackupHealth,
+    StoreAccess,
+    LatestSnapshots,
+    FullSnapshot,
+    DeltaSnapshot,
+    VerifySnapshot,
+    Hash,
+    RestoreTest,
+    /// This is a route of its own, because an older sidecar would ignore a target on [`Self::Restorable`].
+    RestorablePoint,
+    PrepareRestore,
+    Restorable,
+    StartInitialization,
+    InitializationStatus,
+    ServiceGate,
+    Hibernating,
+}
+
+impl SidecarRoute {
+    pub const fn path(self) -> &'static str {
+        match self {
+            Self::Health => "/healthz",
+            Self::Metrics => "/metrics",
+            Self::Config => "/config",
+            Self::MountedConfig => "/config/mounted",
+            Self::Member => "/member",
+            Self::MemberMetrics => "/member/metrics",
+            Self::MemberFiles => "/member/files",
+            Self::MemberHistory => "/member/history",
+            Self::Capacity => "/member/capacity",
+            Self::BackupHealth => "/backup/healthz",
+            Self::StoreAccess => "/backup/access",
+            Self::LatestSnapshots => "/snapshot/latest",
+            Self::FullSnapshot => "/snapshot/full",
+            Self::DeltaSnapshot => "/snapshot/delta",
+            Self::VerifySnapshot => "/snapshot/verify",
+            Self::Hash => "/member/hash",
+            Self::RestoreTest => "/backup/verify",
+            Self::RestorablePoint => "/backup/restorable/point",
+            Self::PrepareRestore => "/member/prepare-restore",
+            Self::Restorable => "/backup/restorable",
+            Self::StartInitialization => "/initialization/start",
+            Self::InitializationStatus => "/initialization/status",
+            Self::ServiceGate => "/initialization/authentication",
+            Self::Hibernating => "/member/hibernating",
+        }
+    }
+
+    pub fn from_path(path: &str) -> Option<Self> {
+        Listener::Sidecar.route(path)?.of_sidecar
+    }
+}
+
+/// Displays the path.
+impl fmt::Display for SidecarRoute {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.path())
+    }
 }
 
 /// Who may call a route.
@@ -62,6 +136,7 @@ pub struct Route {
     pub access: Access,
     /// What a caller learns or causes.
     pub effect: &'static str,
+    of_sidecar: Option<SidecarRoute>,
 }
 
 const fn route(
@@ -75,38 +150,46 @@ const fn route(
         path,
         access,
         effect,
+        of_sidecar: None,
+    }
+}
+
+const fn sidecar(name: SidecarRoute, access: Access, effect: &'static str) -> Route {
+    Route {
+        of_sidecar: Some(name),
+        ..route(Listener::Sidecar, name.path(), access, effect)
     }
 }
 
 #[rustfmt::skip]
 pub const ROUTES: &[Route] = {
     use Access::{Anyone, Authenticated, AuthenticatedOrLeaseReader, AuthenticatedOrPod, CertificateOrPod};
-    use Listener::{Operator, Sidecar, Snapshot, StartEtcd, Webhook};
+    use Listener::{Operator, Snapshot, StartEtcd, Webhook};
     &[
-        route(Sidecar, "/healthz", Anyone, "Reports whether the member is the leader"),
-        route(Sidecar, "/metrics", Anyone, "Returns the sidecar's metrics"),
-        route(Sidecar, "/config", Anyone, "Returns etcd's configuration, which contains no private key"),
-        route(Sidecar, "/config/mounted", Anyone, "Returns the mounted ConfigMap"),
-        route(Sidecar, "/member", Anyone, "Returns the member's status"),
-        route(Sidecar, "/member/metrics", Anyone, "Returns etcd's metrics"),
-        route(Sidecar, "/member/files", Anyone, "Reports the format of the data directory"),
-        route(Sidecar, "/member/history", Anyone, "Reports whether the member has run, and has reached a revision"),
-        route(Sidecar, "/member/capacity", Anyone, "Returns the volume's free space and the quota"),
-        route(Sidecar, "/backup/healthz", Anyone, "Reports whether the backups are current"),
-        route(Sidecar, "/backup/access", Anyone, "Reports whether the bucket is public, or its credentials see other buckets"),
-        route(Sidecar, "/snapshot/latest", Anyone, "Returns the names and sizes of the latest snapshots. With `catalog`, lists all snapshots and timelines"),
-        route(Sidecar, "/snapshot/full", Authenticated, "Takes a full snapshot. With `final=true`, a waiting copy starts"),
-        route(Sidecar, "/snapshot/delta", Authenticated, "Takes a delta snapshot"),
-        route(Sidecar, "/snapshot/verify", Authenticated, "Downloads and verifies a snapshot"),
-        route(Sidecar, "/member/hash", Authenticated, "Hashes the database. Two consecutive hashes reveal a CRC-32 of the write between them"),
-        route(Sidecar, "/backup/verify", Authenticated, "Runs a test restore on the volume, and compares it with the member"),
-        route(Sidecar, "/backup/restorable/point", Authenticated, "Runs a test restore to a revision or time"),
-        route(Sidecar, "/member/prepare-restore", Authenticated, "Builds a restored data directory on the volume, which only a restore task can put in place"),
-        route(Sidecar, "/backup/restorable", AuthenticatedOrLeaseReader, "Runs a test restore of the latest backup"),
-        route(Sidecar, "/initialization/start", AuthenticatedOrPod, "Prepares the data directory of a stopped etcd"),
-        route(Sidecar, "/initialization/status", AuthenticatedOrPod, "Returns the result of that preparation"),
-        route(Sidecar, "/initialization/authentication", AuthenticatedOrPod, "Reports whether the member waits for `spec.auth` to take effect, or for the links to its peers"),
-        route(Sidecar, "/member/hibernating", AuthenticatedOrPod, "Reports whether the StatefulSet is scaled to zero"),
+        sidecar(SidecarRoute::Health, Anyone, "Reports whether the member is the leader"),
+        sidecar(SidecarRoute::Metrics, Anyone, "Returns the sidecar's metrics"),
+        sidecar(SidecarRoute::Config, Anyone, "Returns etcd's configuration, which contains no private key"),
+        sidecar(SidecarRoute::MountedConfig, Anyone, "Returns the mounted ConfigMap"),
+        sidecar(SidecarRoute::Member, Anyone, "Returns the member's status"),
+        sidecar(SidecarRoute::MemberMetrics, Anyone, "Returns etcd's metrics"),
+        sidecar(SidecarRoute::MemberFiles, Anyone, "Reports the format of the data directory"),
+        sidecar(SidecarRoute::MemberHistory, Anyone, "Reports whether the member has run, and has reached a revision"),
+        sidecar(SidecarRoute::Capacity, Anyone, "Returns the volume's free space and the quota"),
+        sidecar(SidecarRoute::BackupHealth, Anyone, "Reports whether the backups are current"),
+        sidecar(SidecarRoute::StoreAccess, Anyone, "Reports whether the bucket is public, or its credentials see other buckets"),
+        sidecar(SidecarRoute::LatestSnapshots, Anyone, "Returns the names and sizes of the latest snapshots. With `catalog`, lists all snapshots and timelines"),
+        sidecar(SidecarRoute::FullSnapshot, Authenticated, "Takes a full snapshot. With `final=true`, a waiting copy starts"),
+        sidecar(SidecarRoute::DeltaSnapshot, Authenticated, "Takes a delta snapshot"),
+        sidecar(SidecarRoute::VerifySnapshot, Authenticated, "Downloads and verifies a snapshot"),
+        sidecar(SidecarRoute::Hash, Authenticated, "Hashes the database. Two consecutive hashes reveal a CRC-32 of the write between them"),
+        sidecar(SidecarRoute::RestoreTest, Authenticated, "Runs a test restore on the volume, and compares it with the member"),
+        sidecar(SidecarRoute::RestorablePoint, Authenticated, "Runs a test restore to a revision or time"),
+        sidecar(SidecarRoute::PrepareRestore, Authenticated, "Builds a restored data directory on the volume, which only a restore task can put in place"),
+        sidecar(SidecarRoute::Restorable, AuthenticatedOrLeaseReader, "Runs a test restore of the latest backup"),
+        sidecar(SidecarRoute::StartInitialization, AuthenticatedOrPod, "Prepares the data directory of a stopped etcd"),
+        sidecar(SidecarRoute::InitializationStatus, AuthenticatedOrPod, "Returns the result of that preparation"),
+        sidecar(SidecarRoute::ServiceGate, AuthenticatedOrPod, "Reports whether the member waits for `spec.auth` to take effect, or for the links to its peers"),
+        sidecar(SidecarRoute::Hibernating, AuthenticatedOrPod, "Reports whether the StatefulSet is scaled to zero"),
         route(StartEtcd, "/readyz", Anyone, "Reports whether the member serves clients"),
         route(StartEtcd, "/stop", CertificateOrPod, "Stops etcd"),
         route(Operator, "/healthz", Anyone, "Reports that the operator runs"),
@@ -120,10 +203,13 @@ pub const ROUTES: &[Route] = {
 impl Listener {
     /// Returns the access rule of a path, or `None` if the listener has no such route.
     pub fn access(self, path: &str) -> Option<Access> {
-        let route = ROUTES
+        Some(self.route(path)?.access)
+    }
+
+    fn route(self, path: &str) -> Option<&'static Route> {
+        ROUTES
             .iter()
-            .find(|route| route.listener == self && route.path == path)?;
-        Some(route.access)
+            .find(|route| route.listener == self && route.path == path)
     }
 }
 

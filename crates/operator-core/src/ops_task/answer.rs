@@ -323,14 +323,3 @@ pub enum SnapshotRequest {
     },
     Delta,
 }
-
-impl SnapshotRequest {
-    /// Returns the sidecar route that takes this snapshot.
-    pub fn path(self) -> &'static str {
-        match self {
-            Self::Full { is_final: true } => "/snapshot/full?final=true",
-            Self::Full { is_final: false } => "/snapshot/full",
-            Self::Delta => "/snapshot/delta",
-        }
-    }
-}

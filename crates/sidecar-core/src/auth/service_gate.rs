@@ -13,9 +13,6 @@ use serde_json::{Value, json};
 use super::AuthReport;
 use crate::lease::{LeaseState, RunHistory};
 
-/// Returns 503 while the gate is closed.
-pub const ROUTE: &str = "/initialization/authentication";
-
 /// The annotation of a member Lease that shows that the pod requires authentication.
 ///
 /// The [`AuthReport`] has the same information, but can be published after the first heartbeat. A member of a new cluster

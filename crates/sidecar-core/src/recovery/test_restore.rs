@@ -10,15 +10,6 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Runs a test restore of the latest backup.
-pub const LATEST_ROUTE: &str = "/backup/restorable";
-/// Runs a test restore to a [`RestoreTarget`]. An older sidecar would ignore the parameters on [`LATEST_ROUTE`].
-pub const POINT_ROUTE: &str = "/backup/restorable/point";
-/// Builds the data directory for a [`RestoreTarget`] with a timeline and a revision, while etcd keeps running.
-pub const PREPARE_ROUTE: &str = "/member/prepare-restore";
-/// Returns the [`Capacity`].
-pub const CAPACITY_ROUTE: &str = "/member/capacity";
-
 /// Starts the refusal of a backup whose end is damaged. The last intact revision and a colon follow. Released
 /// operators match this text instead of [`BackupDefect::Partial`].
 pub const PARTIAL: &str = "the backup is restorable only up to revision ";
@@ -80,7 +71,7 @@ pub struct RestoreTarget {
     pub time: Option<Timestamp>,
 }
 
-/// The response of [`POINT_ROUTE`].
+/// The response of [`druid_util::routes::SidecarRoute::RestorablePoint`].
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Tested {
     pub point: Point,

@@ -1,14 +1,10 @@
 //! The requests that the operator makes to a sidecar itself, over either transport.
 
+use druid_util::routes::SidecarRoute;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::recovery::test_restore::{
-    CAPACITY_ROUTE, LATEST_ROUTE, POINT_ROUTE, PREPARE_ROUTE, RestoreTarget,
-};
-
-/// The sidecar's route that runs a restore test.
-pub const RESTORE_TEST_ROUTE: &str = "/backup/verify";
+use crate::recovery::test_restore::RestoreTarget;
 
 /// A relayed `/snapshot/latest` lists the oldest deltas of the chain, up to this many. A shorter chain is safe:
 /// maintenance then compacts less history.
@@ -68,23 +64,46 @@ pub struct SidecarReply {
 impl SidecarRequest {
     /// The path and query of the route.
     pub fn path(&self) -> String {
-        let path = match self {
-            Self::Health => "/healthz",
-            Self::MemberFiles => "/member/files",
-            Self::MountedConfig => "/config/mounted",
-            Self::Verify(Some(name)) => return format!("/snapshot/verify?name={name}"),
-            Self::Verify(None) => "/snapshot/verify",
-            Self::FullSnapshot { is_final: true } => "/snapshot/full?final=true",
-            Self::FullSnapshot { is_final: false } => "/snapshot/full",
-            Self::DeltaSnapshot => "/snapshot/delta",
-            Self::LatestSnapshots => "/snapshot/latest",
-            Self::Restorable => LATEST_ROUTE,
-            Self::RestorableTo(target) => return format!("{POINT_ROUTE}?{}", target.query()),
-            Self::PrepareRestore(target) => return format!("{PREPARE_ROUTE}?{}", target.query()),
-            Self::Capacity => CAPACITY_ROUTE,
-            Self::RestoreTest => RESTORE_TEST_ROUTE,
-        };
-        path.to_owned()
+        match self.query() {
+            Some(query) => format!("{}?{query}", self.route()),
+            None => self.route().to_string(),
+        }
+    }
+
+    fn route(&self) -> SidecarRoute {
+        match self {
+            Self::Health => SidecarRoute::Health,
+            Self::MemberFiles => SidecarRoute::MemberFiles,
+            Self::MountedConfig => SidecarRoute::MountedConfig,
+            Self::Verify(_) => SidecarRoute::VerifySnapshot,
+            Self::FullSnapshot { .. } => SidecarRoute::FullSnapshot,
+            Self::DeltaSnapshot => SidecarRoute::DeltaSnapshot,
+            Self::LatestSnapshots => SidecarRoute::LatestSnapshots,
+            Self::Restorable => SidecarRoute::Restorable,
+            Self::RestorableTo(_) => SidecarRoute::RestorablePoint,
+            Self::PrepareRestore(_) => SidecarRoute::PrepareRestore,
+            Self::Capacity => SidecarRoute::Capacity,
+            Self::RestoreTest => SidecarRoute::RestoreTest,
+        }
+    }
+
+    fn query(&self) -> Option<String> {
+        match self {
+            Self::Verify(Some(name)) => Some(format!("name={name}")),
+            Self::FullSnapshot { is_final: true } => Some("final=true".to_owned()),
+            Self::RestorableTo(target) | Self::PrepareRestore(target) => Some(target.query()),
+
+            Self::Health
+            | Self::MemberFiles
+            | Self::MountedConfig
+            | Self::Verify(None)
+            | Self::FullSnapshot { is_final: false }
+            | Self::DeltaSnapshot
+            | Self::LatestSnapshots
+            | Self::Restorable
+            | Self::Capacity
+            | Self::RestoreTest => None,
+        }
     }
 
     /// Whether the request writes to the backup store.

@@ -5,12 +5,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use druid_common::web::{HttpClient, HttpError, HttpResponse, Trust};
-use druid_sidecar_core::auth::service_gate;
 use druid_sidecar_core::handshake::{self, Handshake, Next, Status};
-use druid_sidecar_core::hibernation;
 use druid_sidecar_core::initialize::ValidationMode;
 use druid_sidecar_core::marker;
 use druid_upgrade::etcd::version::Minor;
+use druid_util::routes::SidecarRoute;
 use http::StatusCode;
 use thiserror::Error;
 
@@ -93,7 +92,7 @@ impl Sidecar {
 
     /// Returns once the member may enter the client Service. A sidecar without the route has no such gate.
     pub(crate) async fn pass_service_gate(&self) {
-        let url = format!("{}{}", self.url, service_gate::ROUTE);
+        let url = format!("{}{}", self.url, SidecarRoute::ServiceGate);
         let mut problems = ThrottledLog::default();
         loop {
             let why = match self.http_client.get(&url, REQUEST_TIMEOUT).await {
@@ -109,7 +108,7 @@ impl Sidecar {
     /// Returns whether all members are stopping. An earlier sidecar lacks the route, and any sidecar stops its server
     /// early unless it has a final delta snapshot to wait for.
     pub(crate) async fn is_hibernating(&self) -> bool {
-        let url = format!("{}{}", self.url, hibernation::ROUTE);
+        let url = format!("{}{}", self.url, SidecarRoute::Hibernating);
         let answer = self.http_client.get(&url, HIBERNATION_TIMEOUT).await;
         answer.is_ok_and(|answer| answer.text().trim() == "true")
     }
@@ -151,7 +150,11 @@ impl Sidecar {
     }
 
     async fn status(&self) -> Result<Status, RequestError> {
-        let path = format!("/initialization/status?{}=true", handshake::WAIT_PARAMETER);
+        let path = format!(
+            "{}?{}=true",
+            SidecarRoute::InitializationStatus,
+            handshake::WAIT_PARAMETER
+        );
         let answer = self.get(&path, REQUEST_TIMEOUT).await?;
         Ok(answer.text().parse()?)
     }
@@ -162,9 +165,10 @@ impl Sidecar {
         version: Option<Minor>,
     ) -> Result<(), RequestError> {
         let mode = marker::mode_parameter(mode);
+        let route = SidecarRoute::StartInitialization;
         let path = match version {
-            Some(version) => format!("/initialization/start?mode={mode}&version={version}"),
-            None => format!("/initialization/start?mode={mode}"),
+            Some(version) => format!("{route}?mode={mode}&version={version}"),
+            None => format!("{route}?mode={mode}"),
         };
         self.get(&path, REQUEST_TIMEOUT).await.map(|_| ())
     }
@@ -172,7 +176,7 @@ impl Sidecar {
     async fn config(&self) -> Bytes {
         let mut problems = ThrottledLog::default();
         loop {
-            match self.get("/config", CONFIG_TIMEOUT).await {
+            match self.get(SidecarRoute::Config.path(), CONFIG_TIMEOUT).await {
                 Ok(answer) => {
                     problems.reset();
                     tracing::info!("initialization complete; configuration received");
