@@ -15,6 +15,7 @@ pub mod crds;
 pub(crate) mod election;
 mod etcds;
 mod events;
+mod finalizers;
 mod health;
 mod host_path_owner;
 mod identity;

@@ -13,8 +13,8 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::core::DeserializeGuard;
 use kube::{Client, ResourceExt as _};
-use serde_json::json;
 
+use super::finalizers;
 use super::request::{ApiError, ignore_not_found, with_timeout};
 use super::store::Namespaces;
 use super::workqueue::{self, Next};
@@ -90,10 +90,7 @@ async fn write(
     change: &Change,
     version: Option<String>,
 ) -> Result<(), ApiError> {
-    let patch = json!({ "metadata": {
-        "resourceVersion": version,
-        "finalizers": change.finalizers,
-    } });
+    let patch = finalizers::replacement(version.as_deref(), &change.finalizers);
     let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
     let written = api.patch_metadata(&change.name, &params, &patch);
     let written = with_timeout("write the finalizers of a Secret", written).await;

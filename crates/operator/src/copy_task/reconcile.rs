@@ -19,6 +19,7 @@ use serde_json::json;
 
 use super::{Context, Object};
 use crate::etcds::warning;
+use crate::finalizers;
 use crate::host_path_owner::reserve_for_job;
 use crate::jobs;
 use crate::merge_patch::changes;
@@ -157,17 +158,14 @@ impl Context {
         metadata: &ObjectMeta,
         present: bool,
     ) -> Result<Next, ApiError> {
-        let mut finalizers = metadata.finalizers.clone().unwrap_or_default();
-        if !present && !finalizers.iter().any(|it| it == names::FINALIZER) {
+        let patch = if present {
+            finalizers::addition(metadata, names::FINALIZER)
+        } else if finalizers::has(metadata, names::FINALIZER) {
+            finalizers::removal(metadata, names::FINALIZER)
+        } else {
             return Ok(Next::AwaitChange);
-        }
-        finalizers.retain(|it| it != names::FINALIZER);
-        if present {
-            finalizers.push(names::FINALIZER.to_owned());
-        }
-        let patch = json!({ "metadata": {
-            "resourceVersion": metadata.resource_version, "finalizers": finalizers,
-        } });
+        };
+
         let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
         let tasks = self.tasks(key);
         let written = tasks.patch(&key.name, &params, &patch);

@@ -504,12 +504,21 @@ impl Apis {
         mut metadata: Value,
     ) -> Result<Etcd, ApiError> {
         metadata["resourceVersion"] = json!(etcd.metadata.resource_version);
-        let patch = json!({ "metadata": metadata });
+        self.patch_metadata(etcd, &json!({ "metadata": metadata }))
+            .await
+    }
+
+    /// Applies a merge patch, and returns the patched Etcd.
+    pub(super) async fn patch_metadata(
+        &self,
+        etcd: &Etcd,
+        patch: &Value,
+    ) -> Result<Etcd, ApiError> {
         let api = self.of::<Etcd>(&etcd.namespace().unwrap_or_default());
         let (name, params) = (etcd.name_any(), PatchParams::default());
         with_timeout(
             "write the metadata",
-            api.patch(&name, &params, &Patch::Merge(&patch)),
+            api.patch(&name, &params, &Patch::Merge(patch)),
         )
         .await
         .map(without_managed_fields)

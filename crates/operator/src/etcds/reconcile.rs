@@ -14,7 +14,6 @@ use druid_operator_core::status::operation::Failure;
 use jiff::Timestamp;
 use kube::Resource as _;
 use kube::api::ObjectMeta;
-use serde_json::json;
 
 use super::Context;
 use super::act::current_revision;
@@ -35,6 +34,7 @@ use super::steps::update::UpdateStep;
 use super::writer::StateChange;
 use super::writer::unreadable::report_unreadable;
 use super::writer::without_observation::{report_deleting, report_failure, report_invalid};
+use crate::finalizers;
 use crate::object_key::ObjectKey;
 use crate::request::ApiError;
 use crate::workqueue::Next;
@@ -331,16 +331,14 @@ async fn report_aborted_reconcile(context: &Context, etcd: &api::Etcd) {
 
 /// Adding the finalizer is the operator's first write, so an Etcd without it has never been reconciled.
 fn has_finalizer(etcd: &api::Etcd) -> bool {
-    let finalizers = etcd.metadata.finalizers.as_deref().unwrap_or_default();
-    finalizers.iter().any(|it| it == names::FINALIZER)
+    finalizers::has(&etcd.metadata, names::FINALIZER)
 }
 
 async fn with_finalizer(context: &Context, etcd: api::Etcd) -> Result<api::Etcd, ApiError> {
     if has_finalizer(&etcd) {
         return Ok(etcd);
     }
-    let mut finalizers = etcd.metadata.finalizers.clone().unwrap_or_default();
-    finalizers.push(names::FINALIZER.to_owned());
-    let metadata = json!({ "finalizers": finalizers });
-    context.apis.write_metadata(&etcd, metadata).await
+
+    let patch = finalizers::addition(&etcd.metadata, names::FINALIZER);
+    context.apis.patch_metadata(&etcd, &patch).await
 }

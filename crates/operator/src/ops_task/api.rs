@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use super::watches::parse;
 use super::{Counts, Object, Settings};
 use crate::events::EventRecorder;
+use crate::finalizers;
 use crate::merge_patch::replacement;
 use crate::permissions;
 use crate::request::{ApiError, ignore_not_found, with_timeout};
@@ -119,25 +120,19 @@ impl Apis {
     }
 
     pub(super) async fn add_finalizer(&self, object: &Object) -> Result<(), ApiError> {
-        let mut finalizers = object.meta().finalizers.clone().unwrap_or_default();
-        finalizers.push(names::OPS_TASK_FINALIZER.to_owned());
-        self.finalizers(object, &json!(finalizers)).await
+        let patch = finalizers::addition(object.meta(), names::OPS_TASK_FINALIZER);
+        self.patch_finalizers(object, &patch).await
     }
 
     pub(super) async fn remove_finalizer(&self, object: &Object) -> Result<(), ApiError> {
-        let mut finalizers = object.meta().finalizers.clone().unwrap_or_default();
-        finalizers.retain(|it| it != names::OPS_TASK_FINALIZER);
-        ignore_not_found(self.finalizers(object, &json!(finalizers)).await)
+        let patch = finalizers::removal(object.meta(), names::OPS_TASK_FINALIZER);
+        ignore_not_found(self.patch_finalizers(object, &patch).await)
     }
 
-    async fn finalizers(&self, object: &Object, finalizers: &Value) -> Result<(), ApiError> {
+    async fn patch_finalizers(&self, object: &Object, patch: &Value) -> Result<(), ApiError> {
         let (api, name) = self.of(object);
-        let patch = json!({ "metadata": {
-            "resourceVersion": object.meta().resource_version,
-            "finalizers": finalizers,
-        } });
         let params = PatchParams::default();
-        let patch = Patch::Merge(&patch);
+        let patch = Patch::Merge(patch);
         with_timeout("write the finalizers", api.patch(&name, &params, &patch))
             .await
             .map(drop)

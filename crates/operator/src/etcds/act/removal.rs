@@ -7,11 +7,11 @@ use druid_operator_core::render::{is_owned_by, owner_labels};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt as _;
 use kube::api::{Api, ApiResource, ListParams, ObjectMeta, PostParams};
-use serde_json::json;
 
 use super::children::kinds;
 use crate::etcds::Context;
 use crate::etcds::apis::Apis;
+use crate::finalizers;
 use crate::object_key::ObjectKey;
 use crate::request::{ApiError, ignore_not_found, with_timeout};
 
@@ -86,23 +86,18 @@ pub(crate) async fn remove(
     metadata: &ObjectMeta,
 ) -> Result<bool, ApiError> {
     let apis = &context.apis;
-    let finalizers = metadata.finalizers.clone().unwrap_or_default();
-    if !finalizers.iter().any(|it| it == names::FINALIZER) {
+    if !finalizers::has(metadata, names::FINALIZER) {
         return Ok(true);
     }
-    let orphans = finalizers.iter().any(|it| it == ORPHAN);
+
+    let orphans = finalizers::has(metadata, ORPHAN);
     let uid = metadata.uid.as_deref().unwrap_or_default();
     if !orphans && remove_children(context, key, uid).await? > 0 {
         return Ok(false);
     }
-    let rest: Vec<_> = finalizers
-        .into_iter()
-        .filter(|it| it != names::FINALIZER)
-        .collect();
+
     let kind = ApiResource::erase::<Etcd>(&());
-    let patch = json!({ "metadata": {
-        "resourceVersion": metadata.resource_version, "finalizers": rest,
-    } });
+    let patch = finalizers::removal(metadata, names::FINALIZER);
     let changed = apis.change(&key.namespace, &kind, &key.name, &patch);
     ignore_not_found(changed.await).map(|()| true)
 }
