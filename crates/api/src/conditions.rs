@@ -203,6 +203,30 @@ impl Truth {
             Self::Unknown => "Unknown",
         }
     }
+
+    /// Parses the `status` of a condition. Another controller's value, such as Gardener's `Progressing`, is unknown.
+    pub fn from_status(status: &str) -> Self {
+        match status {
+            "True" => Self::True,
+            "False" => Self::False,
+            _ => Self::Unknown,
+        }
+    }
+}
+
+impl Condition {
+    pub fn truth(&self) -> Truth {
+        Truth::from_status(&self.status)
+    }
+
+    pub fn is_true(&self) -> bool {
+        self.truth() == Truth::True
+    }
+
+    /// An unknown condition is neither true nor false.
+    pub fn is_false(&self) -> bool {
+        self.truth() == Truth::False
+    }
 }
 
 /// A newly evaluated condition, without timestamps.
@@ -224,6 +248,10 @@ impl Finding {
             reason: reason.to_owned(),
             message: Line::new(message).into(),
         }
+    }
+
+    pub fn truth(&self) -> Truth {
+        Truth::from_status(&self.status)
     }
 
     /// Adds the timestamps. An unchanged condition keeps both, so it causes no status write.

@@ -30,7 +30,7 @@ pub use self::activity::{Explanation, RunningTask};
 pub use self::backups::{BACKUP_FAILED, Backup, BackupHealth, BackupPlan, SnapshotLease};
 pub use self::members::{Member, MemberReason, MemberState};
 pub use self::service::Service;
-pub(crate) use self::service::{NOT_CHECKED, QUORUM_NOT_FORMED, is_overdue};
+pub(crate) use self::service::{NOT_CHECKED, QUORUM_NOT_FORMED, Reported};
 use crate::leases::{MemberLease, Thresholds};
 use crate::pods::PodFacts;
 pub use crate::timing::Timing;

@@ -62,7 +62,7 @@ use jiff::{SignedDuration, Timestamp};
 use self::start_problems::{not_all_ready, start_problems, start_reports};
 pub(crate) use crate::assessment::NOT_CHECKED;
 use crate::assessment::{
-    Assessment, Backup, Explanation, Member, Service, Timing, assess, is_overdue,
+    Assessment, Backup, Explanation, Member, Reported, Service, Timing, assess,
 };
 pub use events::backup_events;
 pub use history::RECENT_FORK_REASON;
@@ -107,7 +107,7 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
         history::note(inputs, &assessment.members, &mut status, &mut timing);
         conditions(inputs, &assessment, &mut timing)
     };
-    let ready = |it: &Finding| it.kind == Kind::AllMembersReady && it.status == Truth::True.word();
+    let ready = |it: &Finding| it.kind == Kind::AllMembersReady && it.truth() == Truth::True;
     let all_ready = found.iter().any(ready);
     let is_bootstrapping = bootstrap::note(inputs, all_ready, &mut status, now);
     if is_bootstrapping {
@@ -170,7 +170,7 @@ fn conditions(inputs: &StatusInputs, assessment: &Assessment, timing: &mut Timin
 /// Computes the condition `Ready`.
 fn ready(inputs: &StatusInputs, service: Service) -> Finding {
     let mut condition = service.condition();
-    if condition.status == Truth::False.word() {
+    if condition.truth() == Truth::False {
         condition.message.push_str(&start_reports(inputs));
     }
     condition
@@ -199,8 +199,8 @@ fn all_ready(inputs: &StatusInputs, assessment: &Assessment, timing: &mut Timing
 
     let members = &assessment.members;
     if !members.iter().any(Member::is_registered) {
-        let stored = find(&inputs.previous, kind);
-        if start_problems(inputs).is_empty() || !is_overdue(stored, BOOTSTRAP_GRACE, timing) {
+        let reported = Reported::from_condition(find(&inputs.previous, kind));
+        if start_problems(inputs).is_empty() || !reported.is_overdue(BOOTSTRAP_GRACE, timing) {
             return like_ready(Service::NoMembers);
         }
     }

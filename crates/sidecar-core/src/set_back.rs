@@ -8,6 +8,7 @@
 //! lacks it therefore starts only together with a peer that has it.
 
 use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::quorum::is_majority;
 
 use super::history::PeerAnswer;
 
@@ -55,7 +56,7 @@ pub fn only_lags(peers: &[PeerData]) -> bool {
         .iter()
         .filter(|peer| **peer == PeerData::Behind)
         .count();
-    let is_majority_behind = behind * 2 > members;
+    let is_majority_behind = is_majority(behind, members);
 
     peers.contains(&PeerData::Current) && !is_majority_behind
 }

@@ -7,5 +7,6 @@ pub mod links;
 pub mod member;
 pub mod member_files;
 pub mod member_template;
+pub mod quorum;
 pub mod size;
 pub mod version;

@@ -12,6 +12,7 @@ use crate::etcd::cluster::{
     PreflightReads, Status, Switch, Verifier,
 };
 use crate::etcd::member::{MemberId, MemberName};
+use crate::etcd::quorum::is_majority;
 use crate::etcd::version::{self, Direction, Minor, Version};
 use crate::refusal::{MAX_QUOTA_PERCENT, Refusal};
 use crate::{member_files, wal_replay};
@@ -312,10 +313,10 @@ fn check_leader(etcd: &ClusterState, reads: &PreflightReads, found: &mut Preflig
         format!("the members report {} different leaders", leaders.len())
     } else if terms.len() > 1 {
         "members are in different raft terms".to_owned()
-    } else if etcd.members.len() <= cluster_size / 2 {
+    } else if !is_majority(etcd.members.len(), cluster_size) {
         // Too few members were queried, which `MemberCountMismatch` already reports.
         return;
-    } else if voters <= cluster_size / 2 {
+    } else if !is_majority(voters, cluster_size) {
         "no leader is reported by a majority of the members".to_owned()
     } else {
         match &reads.terms {

@@ -153,7 +153,7 @@ fn count_other_ranges(catalog: &Catalog) -> usize {
 
 fn failure_message(etcd: &EtcdObject, kind: Kind) -> Option<String> {
     let condition = conditions::find(etcd.status()?, kind)?;
-    (condition.status == "False").then(|| condition.message.clone())
+    condition.is_false().then(|| condition.message.clone())
 }
 
 fn last_reported(etcd: &Etcd, leases: &Lookup<Vec<Lease>>) -> Option<Covered> {

@@ -5,7 +5,7 @@ pub mod secrets;
 
 use druid_api::conditions::{Kind, find};
 use druid_api::upgrade_settings::UPGRADE_ANNOTATION;
-use druid_api::{Etcd, ExistingCluster, ExistingMember, ManagedSecret, names};
+use druid_api::{Condition, Etcd, ExistingCluster, ExistingMember, ManagedSecret, names};
 use druid_operator_core::etcds::join::{self, are_linked, check_credentials};
 use druid_operator_core::etcds::sharing::Role;
 use druid_operator_core::render::{Source, Spec, client_urls, peer_urls};
@@ -178,7 +178,7 @@ fn retire(source: &Etcd) -> Option<Step> {
     }
     // After separate recoveries, the source is a cluster of its own.
     let ready = source.status.as_ref().and_then(|it| find(it, Kind::Ready));
-    if ready.is_some_and(|it| it.status == "True")
+    if ready.is_some_and(Condition::is_true)
         && source.spec.replicas.0 > 0
         && Role::of(source) == Role::Alone
     {
@@ -203,7 +203,7 @@ fn patch(etcd: &Etcd, (name, value): (&str, &str), spec: &Value) -> Value {
 /// Returns the message of a condition that exists and is not `True`.
 fn unmet_condition(etcd: &Etcd, kind: Kind) -> Option<String> {
     let condition = find(etcd.status.as_ref()?, kind)?;
-    (condition.status != "True").then(|| condition.message.clone())
+    (!condition.is_true()).then(|| condition.message.clone())
 }
 
 /// Describes an operation in progress or a health problem, if any.

@@ -203,7 +203,7 @@ impl PreflightReport {
             ));
         }
         for kind in [Kind::BackupReady, Kind::DataVolumesReady] {
-            let found = conditions::find(status, kind).filter(|it| it.status == "False");
+            let found = conditions::find(status, kind).filter(|it| it.is_false());
             self.warnings.extend(found.map(condition_text));
         }
     }

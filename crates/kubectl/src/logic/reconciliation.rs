@@ -84,7 +84,7 @@ impl ReconciliationState {
 fn unmet_condition(etcd: &Etcd, kind: Kind) -> Option<String> {
     let status = etcd.status.as_ref();
     match status.and_then(|status| conditions::find(status, kind)) {
-        Some(condition) if condition.status == "True" => None,
+        Some(condition) if condition.is_true() => None,
         Some(condition) => Some(condition.message.clone()),
         None => Some(format!("the status has no condition {}", kind.word())),
     }

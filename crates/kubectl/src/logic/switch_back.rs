@@ -144,7 +144,7 @@ impl EtcdCheck {
             .status
             .as_ref()
             .and_then(|it| find(it, Kind::BackupHistoryConsistent));
-        let conflict = history.filter(|it| it.status == "False" && it.reason != RECENT_FORK_REASON);
+        let conflict = history.filter(|it| it.is_false() && it.reason != RECENT_FORK_REASON);
         self.blockers.extend(conflict.map(|it| it.message.clone()));
         self.takes_snapshot = etcd.spec.replicas.0 > 0;
         if !self.takes_snapshot {
@@ -153,7 +153,7 @@ impl EtcdCheck {
             .status
             .as_ref()
             .and_then(|it| find(it, Kind::BackupReady))
-            && backup.status == "False"
+            && backup.is_false()
         {
             self.blockers
                 .push(format!("BackupReady is False: {}", backup.message));

@@ -16,14 +16,18 @@
 //!
 //! *A pod becomes unready after the pods were read.* That change starts another reconcile.
 
-use druid_api::Condition;
+mod stored;
+
 use druid_api::conditions::{Finding, Kind, Truth, find};
 use druid_sidecar_core::auth::{AuthProgress, AuthReport};
 use druid_upgrade::etcd::cluster::{Answered, ClusterState};
 use druid_upgrade::etcd::member::MemberId;
+use druid_upgrade::etcd::quorum::quorum;
 use druid_util::duration::later;
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 
+use self::stored::{History, NO_LEADER, PODS_NOT_READY, PODS_STARTING, QUORUM_LOST};
+pub(crate) use self::stored::{NOT_CHECKED, QUORUM_NOT_FORMED, Reported};
 use super::{Evidence, Member, MemberState, Timing};
 
 /// How long an election may take before it counts as quorum loss. etcd's election timeout is one second.
@@ -31,14 +35,6 @@ const ELECTION_GRACE: SignedDuration = SignedDuration::from_secs(5);
 
 /// How long a new or resumed cluster may take until it serves.
 const START_GRACE: SignedDuration = SignedDuration::from_mins(2);
-
-const NO_LEADER: &str = "NoLeader";
-pub(crate) const QUORUM_NOT_FORMED: &str = "QuorumNotFormed";
-const LOST: &str = "QuorumLost";
-const PODS_NOT_READY: &str = "PodsNotReady";
-const PODS_STARTING: &str = "PodsStarting";
-/// The reason of all conditions during hibernation.
-pub(crate) const NOT_CHECKED: &str = "NotChecked";
 
 /// Whether clients are served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,7 +130,7 @@ impl Service {
             Self::NoEndpoint => (Truth::False, PODS_NOT_READY, OUT_OF_SERVICE),
             Self::QuorumLost => (
                 Truth::False,
-                LOST,
+                QUORUM_LOST,
                 "The majority of ETCD members is not ready",
             ),
         };
@@ -142,46 +138,11 @@ impl Service {
     }
 }
 
-/// What the stored condition shows about the time since the cluster was created or resumed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum History {
-    Unknown,
-    /// The cluster has not served yet. Its Leases can predate a hibernation.
-    Starting,
-    /// The cluster has served, and had a quorum when it was last assessed.
-    HadQuorum,
-    Electing {
-        since: Option<Timestamp>,
-    },
-    QuorumLost,
-}
-
-impl History {
-    fn from_condition(stored: Option<&Condition>) -> Self {
-        let Some(stored) = stored else {
-            return Self::Unknown;
-        };
-
-        match stored.reason.as_str() {
-            NOT_CHECKED | QUORUM_NOT_FORMED | PODS_STARTING => Self::Starting,
-            NO_LEADER => Self::Electing {
-                since: stored.last_transition_time.at(),
-            },
-            LOST => Self::QuorumLost,
-            PODS_NOT_READY => Self::HadQuorum,
-            _ if stored.status == Truth::True.word() => Self::HadQuorum,
-            _ => Self::Unknown,
-        }
-    }
-
-    fn has_served(self) -> bool {
-        !matches!(self, Self::Unknown | Self::Starting)
-    }
-}
-
+/// Judges the evidence, and then applies the two rules that turn a doubt into an outage.
 pub(super) fn assess(evidence: &Evidence<'_>, members: &[Member], timing: &mut Timing) -> Service {
     let stored = find(evidence.status, Kind::Ready);
     let history = History::from_condition(stored);
+    let reported = Reported::from_condition(stored);
 
     let service = match evidence.responses() {
         Some(live) if has_completed_quorum_read(live) => with_quorum(evidence, history),
@@ -189,46 +150,50 @@ pub(super) fn assess(evidence: &Evidence<'_>, members: &[Member], timing: &mut T
         None => without_responses(evidence, members, history),
     };
 
-    // An observer without access to the pods relies on the operator, which has seen them.
-    let is_outage = |it: &Condition| it.status == Truth::False.word() && it.reason != NOT_CHECKED;
-    if service.has_quorum() != Some(true)
-        && evidence.pods.is_none()
-        && stored.is_some_and(is_outage)
-    {
-        return match history {
-            History::HadQuorum => Service::NoEndpoint,
-            History::Starting => Service::NeverFormed,
-            History::Unknown | History::Electing { .. } | History::QuorumLost => {
-                Service::QuorumLost
-            }
-        };
+    if must_rely_on_operator(evidence, service) && reported == Reported::Outage {
+        return reported_outage(history);
     }
 
     // A doubt that lasts becomes an outage if no client can connect meanwhile, so that the alert fires.
-    let overdue = match (service, service.has_quorum()) {
-        (Service::PodsStarting, _) => Service::NoEndpoint,
-        (_, None) => Service::NeverFormed,
-        (_, Some(_)) => return service,
-    };
-    if evidence.has_no_endpoint() && is_overdue(stored, START_GRACE, timing) {
-        return overdue;
+    if let Some(outage) = outage_if_lasting(service)
+        && evidence.has_no_endpoint()
+        && reported.is_overdue(START_GRACE, timing)
+    {
+        return outage;
     }
     service
 }
 
-/// Returns whether a condition has been `Unknown` for `grace`, or has already become `False`.
-pub(crate) fn is_overdue(
-    stored: Option<&Condition>,
-    grace: SignedDuration,
-    timing: &mut Timing,
-) -> bool {
-    let stored_as = |truth: Truth| stored.filter(|condition| condition.status == truth.word());
-    if stored_as(Truth::False).is_some_and(|condition| condition.reason != NOT_CHECKED) {
-        return true;
-    }
+/// An observer without access to the pods relies on the operator, which has seen them, unless it has seen a quorum itself.
+fn must_rely_on_operator(evidence: &Evidence<'_>, service: Service) -> bool {
+    evidence.pods.is_none() && service.has_quorum() != Some(true)
+}
 
-    let since = stored_as(Truth::Unknown).and_then(|condition| condition.last_transition_time.at());
-    timing.passed(later(since.unwrap_or(timing.now), grace))
+fn reported_outage(history: History) -> Service {
+    match history {
+        History::HadQuorum => Service::NoEndpoint,
+        History::Starting => Service::NeverFormed,
+        History::Unknown | History::Electing { .. } | History::QuorumLost => Service::QuorumLost,
+    }
+}
+
+/// Returns `None` if time alone does not change the result.
+fn outage_if_lasting(service: Service) -> Option<Service> {
+    match service {
+        Service::PodsStarting => Some(Service::NoEndpoint),
+
+        Service::NoMembers
+        | Service::TooFewKnown
+        | Service::SomePodsNotReady
+        | Service::FormingQuorum
+        | Service::Electing => Some(Service::NeverFormed),
+
+        Service::Served
+        | Service::AwaitsAuthentication
+        | Service::NeverFormed
+        | Service::NoEndpoint
+        | Service::QuorumLost => None,
+    }
 }
 
 /// The member list is read after a linearizable read, and etcd's own readiness includes one.
@@ -280,7 +245,8 @@ fn without_quorum_read(
         History::Electing { since } => since,
     };
 
-    // A member that was not queried may vote.
+    // A member may vote unless it is silent and known to be down. While a member still names a leader, that leader may
+    // have just failed, and the election gets its time.
     let may_vote = |member: &&Member| member.responds || member.serves != Some(false);
     let can_elect = members.iter().filter(may_vote).count() >= quorum(members.len());
     let knows_leader = live
@@ -320,7 +286,7 @@ fn without_responses(evidence: &Evidence<'_>, members: &[Member], history: Histo
         Service::TooFewKnown
     } else if history == History::Starting {
         Service::FormingQuorum
-    } else if !votes_beside_failed_container(evidence) {
+    } else if !has_ready_etcd_in_unready_pod(evidence) {
         Service::QuorumLost
     } else if evidence.has_no_endpoint() {
         Service::NoEndpoint
@@ -330,11 +296,7 @@ fn without_responses(evidence: &Evidence<'_>, members: &[Member], history: Histo
 }
 
 /// A sidecar that has crashed renews no Lease and relays no call, but its etcd keeps voting.
-fn votes_beside_failed_container(evidence: &Evidence<'_>) -> bool {
+fn has_ready_etcd_in_unready_pod(evidence: &Evidence<'_>) -> bool {
     let mut pods = evidence.pods.into_iter().flat_map(|pods| pods.values());
     pods.any(|pod| pod.is_etcd_ready && !pod.is_ready)
-}
-
-fn quorum(voters: usize) -> usize {
-    voters / 2 + 1
 }

@@ -260,7 +260,7 @@ impl LastCompaction {
         let condition = find(status, Kind::LastSnapshotCompactionSucceeded)?;
         let updated = condition.last_update_time.at()?;
         Some(Self {
-            succeeded: condition.status == Truth::True.word(),
+            succeeded: condition.truth() == Truth::True,
             reason: condition.reason.clone(),
             since: condition.last_transition_time.at().unwrap_or(updated),
             updated,

@@ -17,7 +17,7 @@ pub(super) fn succeeded(task: &EtcdCopyBackupsTask) -> bool {
     };
     let mut all = status.conditions.iter().flatten();
     status.observed_generation == task.metadata.generation
-        && all.any(|it| it.kind == SUCCEEDED && it.status == "True")
+        && all.any(|it| it.kind == SUCCEEDED && it.is_true())
 }
 
 /// Mirrors the Job in the status. The result outlives a deleted Job, and is cleared while a Job runs.

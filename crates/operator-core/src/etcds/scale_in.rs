@@ -42,6 +42,7 @@ use druid_upgrade::etcd::cluster::{
     Answered, DeepReads, Hashes, Listed, Observation, SnapshotWork,
 };
 use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_upgrade::etcd::quorum::is_majority;
 
 pub use self::service_exit::ServiceExit;
 use super::pace::Pace;
@@ -388,10 +389,6 @@ fn require_quorum_without(
         serve: healthy,
         voters,
     }))
-}
-
-fn is_majority(count: usize, total: usize) -> bool {
-    count * 2 > total
 }
 
 fn is_unnamed(member: &Listed) -> bool {

@@ -78,7 +78,7 @@ impl Assessment {
             merge(status, &[Kind::SecondaryBackupReady], found.clone(), now);
         }
         for finding in &self.findings {
-            if finding.status == Truth::False.word() || find(status, finding.kind).is_some() {
+            if finding.truth() == Truth::False || find(status, finding.kind).is_some() {
                 merge(status, &[finding.kind], vec![finding.clone()], now);
             }
         }

@@ -10,6 +10,7 @@ use druid_sidecar_core::maintenance::{
 };
 use druid_upgrade::etcd::cluster::Corruption;
 use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_upgrade::etcd::quorum::is_majority;
 use druid_util::lines::excerpt;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -133,7 +134,7 @@ impl Reports {
             .iter()
             .filter(|it| it.iter().any(|id| self.pods.contains_key(id)));
         let (majority, others): (Vec<_>, Vec<_>) =
-            remaining.partition(|it| it.len() * 2 > compared);
+            remaining.partition(|group| is_majority(group.len(), compared));
         if majority.len() + others.len() < 2 {
             return None;
         }

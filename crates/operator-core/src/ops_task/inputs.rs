@@ -126,7 +126,7 @@ impl Cluster {
             port: number.map(drop).ok_or(port),
             is_full: status
                 .and_then(|it| find(it, conditions::Kind::DatabaseSpaceAvailable))
-                .is_some_and(|it| it.status == Truth::False.word()),
+                .is_some_and(Condition::is_false),
             // Without quorum, no login can confirm a corrected Secret, so an earlier denial must not block the recovery.
             denial: status
                 .and_then(auth::denial)
@@ -160,11 +160,11 @@ fn not_ready(conditions: &[Condition]) -> Option<NotReady> {
         });
     };
 
-    (ready.status != Truth::True.word()).then(|| NotReady {
+    (!ready.is_true()).then(|| NotReady {
         status: ready.status.clone(),
         why: format!(" ({}: {})", ready.reason, ready.message),
         // A quorum that has not formed in time may still wait for its volumes or images.
-        is_starting: ready.status == Truth::Unknown.word() || ready.reason == QUORUM_NOT_FORMED,
+        is_starting: ready.truth() == Truth::Unknown || ready.reason == QUORUM_NOT_FORMED,
     })
 }
 

@@ -2,6 +2,7 @@
 //! compaction and copy Jobs, which also have the Etcd's labels.
 
 use druid_api::names;
+use druid_upgrade::etcd::quorum::quorum;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -11,7 +12,7 @@ use super::{meta, stateful_set};
 
 /// Returns how many of these voting members must stay available. The only member of a cluster may be evicted.
 pub fn required_pods(voters: u16) -> u16 {
-    if voters <= 1 { 0 } else { voters / 2 + 1 }
+    if voters <= 1 { 0 } else { quorum(voters) }
 }
 
 /// Returns the budget's policy for unready pods, or `None` for Kubernetes' default.

@@ -1,7 +1,7 @@
 //! Members outside the Etcd's pods: members of a cluster that the Etcd joins, and externally managed members.
 
-use druid_api::conditions::{Kind, Truth, find};
-use druid_api::{Etcd, JoinedMember};
+use druid_api::conditions::{Kind, find};
+use druid_api::{Condition, Etcd, JoinedMember};
 
 use super::problem::SpecError;
 use super::reader::Reader;
@@ -60,7 +60,7 @@ pub(super) fn source(etcd: &Etcd, reader: &mut Reader) -> Source {
         .as_ref()
         .and_then(|it| find(it, Kind::BootstrappedWithExistingCluster));
     // Members without data would bootstrap a separate cluster, and the source members to remove would be unknown.
-    if source.kept.is_empty() && joined.is_some_and(|it| it.status == Truth::False.word()) {
+    if source.kept.is_empty() && joined.is_some_and(Condition::is_false) {
         reader.add(SpecError::JoinUnfinished);
     }
     source

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use druid_backup_core::point::Target;
 use druid_backup_core::timeline::TimelineSelector;
 use druid_upgrade::Limits;
+use druid_upgrade::etcd::quorum::quorum;
 use druid_upgrade::etcd::version::Minor;
 use druid_util::duration::GoDuration;
 use druid_util::quantity::Quantity;
@@ -391,7 +392,7 @@ impl Spec {
     }
 
     pub fn quorum(&self) -> u16 {
-        self.replicas / 2 + 1
+        quorum(self.replicas)
     }
 }
 

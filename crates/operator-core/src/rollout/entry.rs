@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use druid_api::conditions::{Kind, Truth, find};
+use druid_api::conditions::{Kind, find};
 use druid_api::upgrade_settings::upgrade_settings;
 use druid_api::{Etcd, EtcdStatus, Time, UpgradeHistory, UpgradeStatus, names};
 use druid_upgrade::WaitReason;
@@ -343,7 +343,7 @@ impl Facts<'_> {
     /// Since when a member has not been ready, and the message of the condition.
     fn not_ready(&self) -> Option<(Timestamp, String)> {
         let ready = find(self.status, Kind::AllMembersReady);
-        let ready = ready.filter(|it| it.status != Truth::True.word())?;
+        let ready = ready.filter(|it| !it.is_true())?;
         Some((ready.last_transition_time.at()?, ready.message.clone()))
     }
 

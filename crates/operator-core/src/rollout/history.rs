@@ -2,8 +2,8 @@
 //!
 //! The rest of `status.upgrade` describes the latest attempt, and any spec change starts another attempt.
 
-use druid_api::conditions::{Kind, Truth, find};
-use druid_api::{EtcdStatus, Time, UpgradeHistory, UpgradeStatus};
+use druid_api::conditions::{Kind, find};
+use druid_api::{Condition, EtcdStatus, Time, UpgradeHistory, UpgradeStatus};
 use druid_upgrade::etcd::version::Version;
 use jiff::Timestamp;
 
@@ -99,7 +99,7 @@ fn with_attempt(history: UpgradeHistory, attempt: &UpgradeStatus) -> UpgradeHist
 /// Whether all members were ready when they last ran, and no rolling update is halted.
 pub(super) fn was_healthy(status: &EtcdStatus) -> bool {
     let phase = status.upgrade.as_ref().and_then(phase);
-    find(status, Kind::AllMembersReady).is_some_and(|it| it.status == Truth::True.word())
+    find(status, Kind::AllMembersReady).is_some_and(Condition::is_true)
         && !phase.is_some_and(StatusPhase::is_halted)
 }
 

@@ -1,7 +1,7 @@
 //! The condition `AuthenticationReady`, from the Secrets of `spec.auth` and the sidecars' reports.
 
-use druid_api::EtcdStatus;
 use druid_api::conditions::{Finding, Kind, Truth, find, merge};
+use druid_api::{Condition, EtcdStatus};
 use druid_sidecar_core::auth::{AuthProgress, AuthReport, OWN_USER};
 use druid_upgrade::etcd::member::MemberName;
 use jiff::{SignedDuration, Timestamp};
@@ -56,7 +56,7 @@ fn is_first_report_pending(
     pod: &str,
     now: Timestamp,
 ) -> bool {
-    let is_set_up = find(&inputs.previous, KIND).is_some_and(|it| it.status == Truth::True.word());
+    let is_set_up = find(&inputs.previous, KIND).is_some_and(Condition::is_true);
 
     let report = inputs
         .leases

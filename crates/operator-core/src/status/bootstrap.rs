@@ -72,7 +72,7 @@ pub(super) fn withhold_readiness(inputs: &StatusInputs, found: &mut [Finding]) {
     for it in found {
         if it.kind == Kind::AllMembersReady {
             *it = not_all_ready(inputs);
-        } else if it.kind == Kind::Ready && !(is_blocked && it.status == Truth::False.word()) {
+        } else if it.kind == Kind::Ready && !(is_blocked && it.truth() == Truth::False) {
             let message = "The cluster is being bootstrapped from a backup";
             *it = Finding::new(it.kind, Truth::Unknown, "Bootstrapping", message);
         }

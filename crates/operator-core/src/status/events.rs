@@ -1,7 +1,7 @@
 //! Derives the Events about restores, backups and maintenance from a status change. The stored conditions keep a
 //! restarted operator from repeating an Event.
 
-use druid_api::conditions::{Kind, Truth, find};
+use druid_api::conditions::{Kind, find};
 use druid_api::{BootstrapPhase, Condition, EtcdStatus};
 use druid_etcd_format::Revision;
 
@@ -24,7 +24,7 @@ pub fn backup_events(
         reason: it.reason.clone(),
         message: it.message.clone(),
     };
-    let is_false = |it: &Condition| it.status == Truth::False.word();
+    let is_false = |it: &Condition| it.is_false();
     let mut events = Vec::new();
     if let Some(it) = find(after, Kind::Restored)
         && let Some(revision) = restore_bump
@@ -56,10 +56,7 @@ pub fn backup_events(
             .map(|it| ("Authentication".to_owned(), event(it, is_false(it)))),
     );
     if let Some(it) = with_new_reason(Kind::BackupVerified) {
-        events.push((
-            "RestoreTest".to_owned(),
-            event(it, it.status != Truth::True.word()),
-        ));
+        events.push(("RestoreTest".to_owned(), event(it, !it.is_true())));
     }
     for kind in [
         Kind::DatabaseSpaceAvailable,

@@ -8,6 +8,7 @@ use std::fmt::{self, Display};
 
 use druid_api::EtcdStatus;
 use druid_api::conditions::{Kind, find};
+use druid_upgrade::etcd::quorum::quorum;
 use druid_util::exposition::{Exposition, escaped};
 use jiff::{SignedDuration, Timestamp};
 
@@ -101,7 +102,7 @@ impl EtcdSeries {
     fn quorum(&self) -> u16 {
         match self.members {
             0 => 0,
-            members => members / 2 + 1,
+            members => quorum(members),
         }
     }
 }

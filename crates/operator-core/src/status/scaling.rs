@@ -49,7 +49,7 @@ pub(super) fn complete(
         return None;
     };
     let adds = set.wanted > 0 && inputs.replicas > set.wanted;
-    let before = find(&inputs.previous, kind).filter(|it| it.status == Truth::False.word());
+    let before = find(&inputs.previous, kind).filter(|it| it.is_false());
     let was = |reason: &str| before.is_some_and(|it| it.reason == reason);
     let have_left = was("ScalingIn") || was("BootstrapMembersRemoval") || inputs.replicas == 0;
     if adds || before.is_some() && !have_left && !all_ready {

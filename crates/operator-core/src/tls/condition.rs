@@ -1,8 +1,8 @@
 //! The condition `TLSHandshakeSucceeded`. Open connections and Leases outlast a wrong certificate, so readiness does
 //! not reveal one.
 
-use druid_api::EtcdStatus;
 use druid_api::conditions::{Finding, Kind, Truth, find, merge};
+use druid_api::{Condition, EtcdStatus};
 use jiff::Timestamp;
 
 const REJECTED: &str = "No member responds to the operator, because TLS handshakes fail. Check that the server and \
@@ -39,7 +39,7 @@ impl Handshakes {
 
     /// Returns whether the status reports a rejection.
     pub fn are_failing(status: &EtcdStatus) -> bool {
-        find(status, Kind::TlsHandshakeSucceeded).is_some_and(|it| it.status == Truth::False.word())
+        find(status, Kind::TlsHandshakeSucceeded).is_some_and(Condition::is_false)
     }
 }
 

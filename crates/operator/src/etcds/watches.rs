@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
 use druid_api::conditions::{Kind, find};
-use druid_api::{Etcd, EtcdOpsTask, names};
+use druid_api::{Condition, Etcd, EtcdOpsTask, names};
 use druid_operator_core::etcds::state;
 use druid_operator_core::leases::renew_time;
 use druid_operator_core::render::NetworkPolicies;
@@ -190,7 +190,7 @@ fn urgency(etcd: &Etcd) -> Urgency {
     let is_not = |kind| {
         status
             .and_then(|it| find(it, kind))
-            .is_some_and(|it| it.status == "False")
+            .is_some_and(Condition::is_false)
     };
     if upgrade.is_some_and(|it| it.record.as_ref().is_some_and(|it| it.current.is_some())) {
         Urgency::Disrupted

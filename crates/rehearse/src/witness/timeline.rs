@@ -7,6 +7,7 @@ use std::time::Duration;
 use druid_common::clock;
 use druid_etcd::{Client, MemberStatus};
 use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_upgrade::etcd::quorum::is_majority;
 use druid_upgrade::etcd::version::Version;
 use jiff::Timestamp;
 use tokio::task::JoinHandle;
@@ -119,7 +120,10 @@ pub(crate) fn leader(answers: &Answers) -> Option<&MemberName> {
         .collect();
     let leads = |id: MemberId| {
         id != MemberId::NONE
-            && named.iter().filter(|named| **named == id).count() > answers.len() / 2
+            && is_majority(
+                named.iter().filter(|named| **named == id).count(),
+                answers.len(),
+            )
     };
     let (name, _) = answers
         .iter()

@@ -9,6 +9,7 @@ use druid_upgrade::problem::Diagnostic as _;
 use druid_upgrade::problem::Problem;
 use druid_upgrade::refusal::Refusal;
 use druid_util::lines::{Line, Lines};
+use druid_util::quantity::format_bytes;
 use serde::Serialize;
 
 #[derive(Debug, Serialize)]
@@ -127,7 +128,7 @@ impl Report {
         ]);
         for member in &self.members {
             let number = |n: Option<u64>| n.map_or_else(|| "-".to_owned(), |n| n.to_string());
-            let bytes = |n: Option<u64>| n.map_or_else(|| "-".to_owned(), size);
+            let bytes = |n: Option<u64>| n.map_or_else(|| "-".to_owned(), format_bytes);
             let text = |t: Option<String>| t.unwrap_or_else(|| "-".to_owned());
             let role = match (member.leader, member.learner) {
                 (Some(true), _) => "leader",
@@ -148,16 +149,4 @@ impl Report {
         }
         table
     }
-}
-
-fn size(bytes: u64) -> String {
-    const UNITS: [(&str, u64); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
-    let unit = UNITS.iter().find(|(_, unit)| bytes >= *unit);
-    unit.map_or_else(
-        || format!("{bytes} B"),
-        |(name, unit)| {
-            let tenths = u128::from(bytes) * 10 / u128::from(*unit);
-            format!("{}.{} {name}", tenths / 10, tenths % 10)
-        },
-    )
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::member_files::MemberFiles;
 use crate::etcd::member_template::MemberTemplate;
+use crate::etcd::quorum::quorum;
 use crate::etcd::version::{Minor, Version};
 
 /// A cluster and the platform that runs it.
@@ -413,7 +414,7 @@ impl ClusterState {
             *votes.entry(status.leader).or_default() += 1;
         }
         let (leader, votes) = votes.into_iter().max_by_key(|(_, votes)| *votes)?;
-        let quorum = self.members.len() / 2 + 1;
+        let quorum = quorum(self.members.len());
         if leader == MemberId::NONE || votes < quorum {
             return None;
         }

@@ -9,6 +9,7 @@ use druid_operator_core::maintenance::Reports;
 use druid_operator_core::status::Lookup;
 use druid_operator_core::upgrade_summary::StatusPhase;
 use druid_sidecar_core::backup_report::standing;
+use druid_upgrade::etcd::quorum::is_majority;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube_core::ResourceExt as _;
 
@@ -33,8 +34,7 @@ impl CorruptionInputs<'_> {
             ),
             Lookup::Missing | Lookup::Unknown(_) => {
                 let kind = Kind::MemberDataIntact;
-                let condition =
-                    conditions::find(self.status, kind).filter(|it| it.status == "False")?;
+                let condition = conditions::find(self.status, kind).filter(|it| it.is_false())?;
                 let evidence = EvidenceSource::condition(kind, condition);
                 (condition.message.clone(), Repair::Unknown, evidence)
             }
@@ -55,7 +55,7 @@ impl CorruptionInputs<'_> {
 
         let corrupt: Vec<_> = self.reports.corrupt_pods().map(str::to_owned).collect();
         let members = usize::try_from(self.report.replicas).unwrap_or(0);
-        let has_intact_quorum = members.saturating_sub(corrupt.len()) > members / 2;
+        let has_intact_quorum = is_majority(members.saturating_sub(corrupt.len()), members);
 
         let addresses = self.etcd.spec.externally_managed_member_addresses.as_ref();
         let is_external = addresses.is_some_and(|addresses| !addresses.is_empty());

@@ -13,6 +13,7 @@ use druid_sidecar_core::corruption::CorruptionReport;
 use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::recovery::Order;
 use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::quorum::quorum;
 use druid_upgrade::etcd::version::{KnownBad, Version};
 use druid_upgrade::problem::Severity;
 use jiff::{SignedDuration, Timestamp};
@@ -470,7 +471,7 @@ fn missing_majority(wanted: usize, down: usize, is_shared: bool) -> String {
     format!(
         "{} of {wanted} members up, {} needed",
         wanted - down,
-        wanted / 2 + 1
+        quorum(wanted)
     )
 }
 
@@ -485,7 +486,7 @@ fn failure_tolerance(down: usize, members: Option<usize>) -> String {
         return "the quorum also depends on the other Etcd of the move".to_owned();
     };
 
-    let tolerated = members.saturating_sub(1) / 2;
+    let tolerated = members.saturating_sub(quorum(members));
     match tolerated.checked_sub(down) {
         // The quorum is reported separately, because it may be unknown, or the members may still be joining.
         None => format!("members not serving: {down} of {members}"),

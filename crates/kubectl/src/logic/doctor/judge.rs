@@ -373,7 +373,7 @@ impl Judge {
         }
         if let Some(condition) = conditions::find(status, Kind::AllFieldsStored) {
             let says = condition.message.clone();
-            let finding = if condition.status == "False" {
+            let finding = if condition.is_false() {
                 Finding::FieldsPruned(says)
             } else {
                 Finding::CrdPrunesFields(says)
@@ -384,7 +384,7 @@ impl Judge {
             );
         }
         let volumes = conditions::find(status, Kind::DataVolumesReady);
-        if let Some(condition) = volumes.filter(|it| it.status == "False") {
+        if let Some(condition) = volumes.filter(|it| it.is_false()) {
             let finding = Finding::Volumes(condition.message.clone());
             self.add(
                 finding,
@@ -401,7 +401,7 @@ impl Judge {
         alarms: &Answered<Vec<String>>,
     ) {
         let failed = |kind| {
-            let condition = conditions::find(status, kind).filter(|it| it.status == "False")?;
+            let condition = conditions::find(status, kind).filter(|it| it.is_false())?;
             Some((
                 condition.message.clone(),
                 EvidenceSource::condition(kind, condition),
@@ -452,7 +452,7 @@ impl Judge {
 
     fn cluster(&mut self, status: &EtcdStatus, report: &Report) {
         let mismatch = conditions::find(status, Kind::ClusterIdMismatch);
-        if let Some(condition) = mismatch.filter(|it| it.status == "True") {
+        if let Some(condition) = mismatch.filter(|it| it.is_true()) {
             let finding = Finding::ClusterIdMismatch(condition.message.clone());
             self.add(
                 finding,
@@ -556,7 +556,7 @@ impl Judge {
             self.record(result);
         }
         let history = conditions::find(status, Kind::BackupHistoryConsistent);
-        if let Some(condition) = history.filter(|it| it.status == "False") {
+        if let Some(condition) = history.filter(|it| it.is_false()) {
             self.add(
                 Finding::BackupHistoryConflict(condition.message.clone()),
                 EvidenceSource::condition(Kind::BackupHistoryConsistent, condition),
@@ -635,7 +635,7 @@ impl Judge {
         let stored = conditions::find(subject.status, Kind::BackupReady);
         let stored = stored.filter(|_| matches!(subject.observed.leases, Lookup::Unknown(_)));
         match stored {
-            Some(condition) if condition.status == Truth::False.word() => {
+            Some(condition) if condition.is_false() => {
                 let cause = BackupFault::Reported(condition.message.clone());
                 let evidence = EvidenceSource::condition(Kind::BackupReady, condition);
                 self.add(Finding::BackupOld { cause, quorate }, evidence);
@@ -793,7 +793,7 @@ impl Judge {
             .status
             .as_ref()
             .and_then(|it| conditions::find(it, kind));
-        let Some(scaling) = scaling.filter(|it| it.status == Truth::False.word()) else {
+        let Some(scaling) = scaling.filter(|it| it.is_false()) else {
             let evidence = EvidenceSource::Field("status.observedGeneration");
             self.add(Finding::NotReconciled, evidence);
             return;
@@ -895,7 +895,7 @@ fn spec_problems(subject: &Subject<'_>) -> Vec<SpecError> {
 /// Reports why the sidecars or Kubernetes do not start members.
 fn member_not_started(status: &EtcdStatus) -> Option<(Finding, EvidenceSource)> {
     let kind = Kind::AllMembersReady;
-    let condition = conditions::find(status, kind).filter(|it| it.status == Truth::False.word())?;
+    let condition = conditions::find(status, kind).filter(|it| it.is_false())?;
 
     let finding = Finding::MemberNotStarted(not_started(status)?.to_owned());
     Some((finding, EvidenceSource::condition(kind, condition)))

@@ -589,7 +589,10 @@ impl Target<'_> {
             }
             (OrderingTask::Over(_) | OrderingTask::Gone, Order::Join) => vec![
                 only("wait until the member has joined; the operator then removes the instruction"),
-                self.remove_instruction(member, "if the member is serving and it remains, remove it"),
+                self.remove_instruction(
+                    member,
+                    "if the member is serving and it remains, remove it",
+                ),
             ],
             (
                 OrderingTask::Over(_) | OrderingTask::Gone,

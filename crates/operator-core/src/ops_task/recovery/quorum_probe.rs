@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use druid_upgrade::etcd::cluster::{Answer, ClusterState};
 use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_upgrade::etcd::quorum::is_majority;
 
 /// An election may be in progress, so this exceeds etcd's own timeout of 7 s.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(8);
@@ -34,7 +35,7 @@ impl QuorumProbe {
             return self == Self::First || is_relayed;
         };
 
-        let may_elect_leader = etcd.answers().count() > etcd.members.len() / 2;
+        let may_elect_leader = is_majority(etcd.answers().count(), etcd.members.len());
         status.leader != MemberId::NONE || may_elect_leader
     }
 }

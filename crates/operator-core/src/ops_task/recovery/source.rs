@@ -14,6 +14,7 @@ use druid_backup_core::timeline::TimelineId;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::recovery::{Instruction, Lineage, MemberData, Order, SeedPlan};
 use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::quorum::is_majority;
 
 use super::{
     Backup, MemberResources, RecoveryBlocker, RecoveryCluster, RecoveryInputs, Side,
@@ -237,7 +238,7 @@ fn may_regain_quorum(cluster: &RecoveryCluster<'_>) -> bool {
         .count();
 
     let cluster_size = cluster.resources.len() + abandoned;
-    not_held + abandoned > cluster_size / 2
+    is_majority(not_held + abandoned, cluster_size)
 }
 
 /// A sidecar records the hold on its volume before it reports, which keeps etcd stopped even if the Lease becomes

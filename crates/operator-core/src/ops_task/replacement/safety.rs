@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use druid_upgrade::etcd::cluster::Answered;
 use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_upgrade::etcd::quorum::quorum;
 
 use super::{Health, Peer, Replacement, ReplacementBlocker, Step, VersionLimit};
 
@@ -149,7 +150,7 @@ impl Replacement<'_> {
     /// Returns the majority of the listed voters. The replaced member counts for as long as it is one of them.
     pub(super) fn quorum_size(&self) -> usize {
         let voters = self.member_list.iter().filter(|peer| !peer.learner).count();
-        voters / 2 + 1
+        quorum(voters)
     }
 
     pub(super) fn serving_members(&self) -> impl Iterator<Item = &Peer> {

@@ -1,7 +1,7 @@
 //! Runs automatic maintenance. With default settings and no reports, it makes no request.
 
 use druid_api::EtcdOpsTask;
-use druid_api::conditions::{Kind, Truth, find};
+use druid_api::conditions::{Kind, find};
 use druid_common::clock::now;
 use druid_operator_core::etcds::is_progressing;
 use druid_operator_core::maintenance::{
@@ -190,7 +190,7 @@ pub(crate) fn maintenance_blocker(
             Blocker::Updating,
         ),
         (
-            all_ready.is_none_or(|it| it.status != Truth::True.word()),
+            all_ready.is_none_or(|it| !it.is_true()),
             Blocker::MembersNotReady,
         ),
     ];

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use druid_api::conditions::{Kind, Truth, find};
+use druid_api::Condition;
+use druid_api::conditions::{Kind, find};
 use druid_operator_core::etcds::sharing::Role;
 use druid_operator_core::ops_task::TaskFailure;
 use druid_operator_core::render::Spec;
@@ -31,8 +32,7 @@ impl Cluster {
             .status
             .as_ref()
             .and_then(|it| find(it, Kind::AllMembersUpdated));
-        let is_updated = updated.is_some_and(|it| it.status == Truth::True.word())
-            && !grants.is_held_by_controller();
+        let is_updated = updated.is_some_and(Condition::is_true) && !grants.is_held_by_controller();
         Ok((spec, is_updated.then_some(objects.pods)))
     }
 }

@@ -14,7 +14,7 @@ use crate::etcds::observe::view::stored_record;
 /// Returns the reason of `ScaleOperationComplete` while that condition is false.
 pub(crate) fn scaling_reason(etcd: &api::Etcd) -> Option<&str> {
     let condition = find(etcd.status.as_ref()?, Kind::ScaleOperationComplete)?;
-    (condition.status == "False").then_some(condition.reason.as_str())
+    condition.is_false().then_some(condition.reason.as_str())
 }
 
 /// Returns whether the spec adds members to an existing cluster that has no source cluster, or has added members that

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use druid_api::Condition;
 use druid_api::conditions::{Kind, find};
 use druid_common::clock::now;
 use druid_operator_core::etcds::scale_in::ScaleInBlocker;
@@ -40,7 +41,7 @@ fn readiness(view: &EtcdView<'_>) -> (bool, Option<Timestamp>) {
     let status = view.status();
     let condition = status.and_then(|it| find(it, Kind::AllMembersReady));
     let since = condition.and_then(|it| it.last_transition_time.0.parse().ok());
-    (condition.is_some_and(|it| it.status == "True"), since)
+    (condition.is_some_and(Condition::is_true), since)
 }
 
 fn pace(view: &EtcdView<'_>, progress: Progress<'_>) -> Pace {
