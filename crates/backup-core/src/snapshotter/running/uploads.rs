@@ -94,11 +94,15 @@ impl Running {
         shared.answer(&answer, PendingRequest::wants_delta);
     }
 
+    /// Requests that waited for a discarded delta need another flush.
     pub(super) fn discard_deltas_after(&mut self, revision: Revision, shared: &mut Shared) {
         for delta in std::mem::take(&mut self.queue) {
             if delta.sealed.start > revision {
                 let id = delta.sealed.id;
                 shared.emit(Action::Discard { id });
+                for request in &mut shared.requests {
+                    request.delta.take_if(|awaited| *awaited == id);
+                }
             } else {
                 self.queue.push_back(delta);
             }

@@ -681,6 +681,37 @@ fn delta_request_retries_the_queued_upload_immediately() {
 }
 
 #[test]
+fn request_for_a_discarded_delta_is_answered_by_a_later_one() {
+    let (mut it, _) = leading(&[], 10);
+    let mut on = |event, second| it.on(event, at(second), 0);
+    let started = |revision| Event::FullStreamStarted {
+        upper_bound: r(revision),
+    };
+
+    on(ask(7, RequestedSnapshot::Delta), 1);
+    on(Event::FullNamed { named: r(10) }, 1);
+    on(started(10), 1);
+    on(spooled(11, 12, 10), 1);
+    on(Event::RevisionReceived(r(12)), 1);
+    on(Event::Sealed(Some(sealed(1, 11, 12))), 1);
+    let failed = on(Event::FullFailed("denied".to_owned()), 2);
+    assert!(failed.contains(&Action::Discard { id: 1 }), "{failed:?}");
+
+    assert!(takes(&on(Event::Tick, 100)));
+    on(Event::FullNamed { named: r(12) }, 100);
+    on(started(12), 100);
+    on(spooled(13, 14, 10), 100);
+    on(Event::RevisionReceived(r(14)), 100);
+    on(Event::Sealed(Some(sealed(2, 13, 14))), 101);
+    on(Event::FullDone(full(12, at(100), false)), 102);
+
+    let object = delta(13, 14, at(101));
+    let taken = Answer::Taken(Box::new(object.clone()));
+    let done = on(Event::DeltaDone { id: 2, object }, 103);
+    assert_eq!(answers(&done), [(7, taken)]);
+}
+
+#[test]
 fn shutdown_flushes_deltas_and_cancels_the_full_snapshot() {
     let mut it = watching();
     it.on(ask(1, FULL), at(1), 0);
