@@ -9,7 +9,7 @@ use super::watch::WatchState;
 use super::{RevisionRegressed, Running};
 use crate::snapshotter::failing::{Moment, Op};
 use crate::snapshotter::shared::{PendingRequest, Shared};
-use crate::snapshotter::{Action, Answer};
+use crate::snapshotter::{Action, Answer, Denial};
 
 /// Time allowed for a watch that is behind etcd to deliver any revision.
 pub(super) const WATCH_STALL_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
@@ -43,6 +43,8 @@ pub(super) struct FlushStart {
 pub(super) struct ReportedRevision {
     pub(super) revision: Revision,
     pub(super) at: Timestamp,
+    /// Identifies the flush that has queried it.
+    sequence: u64,
 }
 
 impl Flush {
@@ -106,6 +108,7 @@ impl Running {
         self.last_reported = Some(ReportedRevision {
             revision,
             at: start.at,
+            sequence: start.sequence,
         });
         self.await_watch(start, revision);
         Ok(())
@@ -198,8 +201,12 @@ impl Running {
             return false;
         }
 
-        let is_delivered = self.watch.delivered().is_some_and(|last| goal <= last);
-        is_delivered || self.coverage.covers(goal)
+        self.has_received(goal)
+    }
+
+    fn has_received(&self, revision: Revision) -> bool {
+        let is_delivered = self.watch.delivered().is_some_and(|last| revision <= last);
+        is_delivered || self.coverage.covers(revision)
     }
 
     /// Returns whether only the full snapshot in progress has the goal. A shutdown has canceled that snapshot.
@@ -236,6 +243,11 @@ impl Running {
 
         let is_served =
             |request: &PendingRequest| request.wants_delta() && request.precedes(start.sequence);
+        if !self.has_all_writes_before(start) {
+            shared.answer(&Answer::Refused(Denial::Stopping), is_served);
+            return;
+        }
+
         if let Some(last) = self.queue.back() {
             for request in &mut shared.requests {
                 if is_served(request) {
@@ -245,13 +257,22 @@ impl Running {
             return;
         }
 
-        let is_current = self
-            .last_reported
-            .is_none_or(|reported| self.coverage.covers(reported.revision));
-        if is_current {
+        if self.is_reported_revision_covered() {
             self.coverage.confirm_current(start.at);
             self.renew_delta_lease(shared);
         }
         shared.answer(&Answer::Nothing, is_served);
+    }
+
+    /// Only the flush of a shutdown can complete without etcd's revision, or before the watch has reached it.
+    fn has_all_writes_before(&self, start: FlushStart) -> bool {
+        self.last_reported.is_some_and(|reported| {
+            reported.sequence == start.sequence && self.has_received(reported.revision)
+        })
+    }
+
+    fn is_reported_revision_covered(&self) -> bool {
+        self.last_reported
+            .is_some_and(|reported| self.coverage.covers(reported.revision))
     }
 }

@@ -746,6 +746,18 @@ fn shutdown_without_etcd_uploads_the_received_events() {
 }
 
 #[test]
+fn shutdown_without_etcd_does_not_report_the_backup_as_current() {
+    let mut it = watching();
+    it.on(ask(7, RequestedSnapshot::Delta), at(5), 0);
+    it.on(Event::Stop { deadline: at(36) }, at(6), 0);
+
+    let failed = it.on(Event::RevisionFailed("gone".to_owned()), at(7), 0);
+    let answer = Answer::Refused(Denial::Stopping);
+    assert_eq!(failed, [Action::Answer { id: 7, answer }]);
+    assert_eq!(it.state(at(7)).as_of, Some(at(0)));
+}
+
+#[test]
 fn shutdown_retries_a_query_that_a_backlog_has_delayed() {
     let timeout = || Event::RevisionFailed("no response".to_owned());
     let delayed = || {
