@@ -103,6 +103,7 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
         let stored = status.members.take().unwrap_or_default();
         let entries = members::entries(&assessment.members, &stored, now);
         status.members = (!entries.is_empty()).then_some(entries);
+        forget_hibernated_doubts(&mut status);
         status.version = version::member_versions(inputs);
         history::note(inputs, &assessment.members, &mut status, &mut timing);
         conditions(inputs, &assessment, &mut timing)
@@ -141,6 +142,15 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
 /// Returns when time alone can change the status, for example because a Lease expires or a snapshot is due.
 pub fn next_change(inputs: &StatusInputs, now: Timestamp) -> Option<Timestamp> {
     status(inputs, now).next_change
+}
+
+/// A doubt becomes an outage some time after its condition's transition. That time must start again after a hibernation,
+/// although the status stays `Unknown`.
+fn forget_hibernated_doubts(status: &mut EtcdStatus) {
+    if let Some(conditions) = &mut status.conditions {
+        conditions
+            .retain(|stored| stored.reason != NOT_CHECKED || stored.truth() != Truth::Unknown);
+    }
 }
 
 /// A defragmentation takes a pod out of the client Service, so that its clients use the other members meanwhile.

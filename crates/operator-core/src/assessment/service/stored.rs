@@ -66,13 +66,16 @@ impl Reported {
             return Self::Nothing;
         };
 
+        // A hibernation keeps the last status, which says nothing about the resumed cluster.
+        if stored.reason == NOT_CHECKED {
+            return Self::Nothing;
+        }
+
         match stored.truth() {
             Truth::True => Self::Nothing,
             Truth::Unknown => Self::Doubt {
                 since: stored.last_transition_time.at(),
             },
-            // A hibernation keeps the last status, which says nothing about the resumed cluster.
-            Truth::False if stored.reason == NOT_CHECKED => Self::Nothing,
             Truth::False => Self::Outage,
         }
     }

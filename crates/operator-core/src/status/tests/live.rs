@@ -267,6 +267,28 @@ fn quorum_without_a_ready_pod_is_an_outage_unless_the_cluster_is_starting() {
 }
 
 #[test]
+fn cluster_that_hibernated_while_starting_gets_its_full_time_to_resume() {
+    let mut inputs = inputs();
+    inputs.live = Some(live([leaderless(0), silent(), silent()]));
+    for pod in inputs.pods.values_mut() {
+        pod.is_ready = false;
+    }
+
+    for (replicas, second, expected) in [
+        (3, 0, ("Unknown", "QuorumNotFormed")),
+        (0, 10, ("Unknown", "NotChecked")),
+        (3, 1000, ("Unknown", "QuorumNotFormed")),
+        (3, 1119, ("Unknown", "QuorumNotFormed")),
+        (3, 1120, ("False", "QuorumNotFormed")),
+    ] {
+        inputs.replicas = replicas;
+        inputs.previous = status(&inputs, at(second)).status;
+        let ready = condition(&inputs.previous, Kind::Ready);
+        assert_eq!(ready, expected, "after {second} s");
+    }
+}
+
+#[test]
 fn only_running_members_can_belong_to_different_clusters() {
     let mismatch = |response: Answer, is_ready| {
         let mut inputs = was_ready();
