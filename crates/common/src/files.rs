@@ -1,5 +1,6 @@
-//! File helpers: ownership, change detection, positional reads, scratch files, free space and early writeback.
+//! File helpers: atomic writes, ownership, change detection, positional reads, scratch files, free space and early writeback.
 
+pub mod atomic;
 pub mod chown;
 pub mod read_at;
 pub mod scratch;

@@ -9,6 +9,7 @@ pub(crate) mod text;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use druid_common::files::atomic::{self, Readers};
 use thiserror::Error;
 
 use crate::logic::report::Report;
@@ -47,17 +48,12 @@ pub(crate) fn write(report: &Report, directory: &Path) -> Result<ReportPaths, Wr
 }
 
 fn replace(path: &Path, content: &str) -> Result<(), WriteReportError> {
-    let draft = path.with_extension("tmp");
-    std::fs::write(&draft, content)
-        .and_then(|()| std::fs::rename(&draft, path))
-        .map_err(|source| {
-            // Remove the partial file on a best-effort basis.
-            let _ = std::fs::remove_file(&draft);
-            WriteReportError::File {
-                path: path.to_owned(),
-                source,
-            }
-        })
+    atomic::replace(path, content.as_bytes(), Readers::Default).map_err(|source| {
+        WriteReportError::File {
+            path: path.to_owned(),
+            source,
+        }
+    })
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! The engine's process: `druid __rehearse-engine STATE-FILE`, started by the lab.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use druid_common::clock;
+use druid_common::files::atomic::{self, Readers};
 use druid_etcd as etcd;
 use druid_etcd::Client;
 use druid_etcd::data_dir::{DataDir, database_of};
@@ -127,18 +127,10 @@ fn load(path: &Path) -> Result<Option<Record>, WorkerError> {
 /// Replaces the state file atomically and durably.
 fn store(path: &Path, record: &Record) -> Result<(), WorkerError> {
     let bytes = serde_json::to_vec_pretty(record)?;
-    let failed = |source| WorkerError::State {
+    atomic::replace(path, &bytes, Readers::Owner).map_err(|source| WorkerError::State {
         path: path.to_owned(),
         source,
-    };
-    let dir = path.parent().unwrap_or(Path::new("."));
-    let mut file = tempfile::NamedTempFile::new_in(dir).map_err(failed)?;
-    file.write_all(&bytes).map_err(failed)?;
-    file.as_file().sync_all().map_err(failed)?;
-    file.persist(path).map_err(|error| failed(error.error))?;
-    std::fs::File::open(dir)
-        .and_then(|dir| dir.sync_all())
-        .map_err(failed)
+    })
 }
 
 /// The line-based connection to the lab.

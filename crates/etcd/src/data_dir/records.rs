@@ -1,9 +1,10 @@
 //! Reads and writes the small text files that druid keeps on a member's volume. Each change is atomic and durable.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
+use std::io;
 use std::path::Path;
+
+use druid_common::files::atomic::{Readers, Staged};
 
 use super::{DataDirError, step, sync_dir};
 
@@ -23,23 +24,11 @@ pub(super) fn remove(directory: &Path, name: &str) -> Result<(), DataDirError> {
     sync_dir(directory)
 }
 
-/// Writes and renames, so that a partial file is never read.
 pub(super) fn write(directory: &Path, name: &str, text: &str) -> Result<(), DataDirError> {
-    let part = directory.join(format!("{name}.part"));
-    let written = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&part)
-        .and_then(|mut file| {
-            file.write_all(text.as_bytes())?;
-            file.sync_all()
-        });
-    written.map_err(DataDirError::io(&part))?;
+    let path = directory.join(name);
+    let staged = Staged::write(&path, text.as_bytes(), Readers::Owner);
+    let staged = staged.map_err(DataDirError::io(&path))?;
 
     step();
-    let path = directory.join(name);
-    fs::rename(&part, &path).map_err(DataDirError::io(&path))?;
-    sync_dir(directory)
+    staged.commit().map_err(DataDirError::io(&path))
 }

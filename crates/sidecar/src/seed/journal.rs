@@ -3,15 +3,15 @@
 //! The journal is outside the directory that a restore swaps, and is replaced atomically. Once written, it therefore
 //! describes the same original data to every attempt of its task.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::sync::Arc;
 
 use druid_backup_core::point::Point;
+use druid_common::files::atomic::{self, Readers};
 use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_sidecar_core::recovery::{OrderRecord, SeedOutcome};
 use serde::{Deserialize, Serialize};
-use tempfile::{NamedTempFile, PersistError};
 use thiserror::Error;
 use tokio::task::JoinError;
 
@@ -29,8 +29,6 @@ pub(crate) enum JournalError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Encode(#[from] serde_json::Error),
-    #[error(transparent)]
-    Rename(#[from] PersistError),
     #[error(transparent)]
     Panicked(#[from] JoinError),
 }
@@ -92,13 +90,9 @@ impl Journal {
     }
 
     fn write(&self, dir: &DataDir) -> Result<(), JournalError> {
-        let directory = dir.same_volume();
-        let mut file = NamedTempFile::new_in(directory)?;
-        file.write_all(&serde_json::to_vec(self)?)?;
-        file.as_file().sync_all()?;
-
-        file.persist(directory.join(JOURNAL))?;
-        Ok(File::open(directory)?.sync_all()?)
+        let path = dir.same_volume().join(JOURNAL);
+        let json = serde_json::to_vec(self)?;
+        Ok(atomic::replace(&path, &json, Readers::Owner)?)
     }
 }
 

@@ -1,9 +1,10 @@
 //! The files of `start-etcd`: etcd's configuration, the clean shutdown marker, and the permissions of the data.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use druid_common::files::atomic::{self, Readers};
 use druid_common::files::make_private;
 use druid_sidecar_core::marker::Signal;
 use druid_sidecar_core::{fence, set_back};
@@ -116,15 +117,6 @@ fn protect(dir: &Path) -> Result<(), FileError> {
     Ok(())
 }
 
-/// Replaces a file atomically.
 fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    let temporary = path.with_extension("part");
-    let write = || {
-        let mut file = File::create(&temporary)?;
-        make_private(&temporary)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
-    };
-    write().map_err(at(path))
+    atomic::replace(path, bytes, Readers::Owner).map_err(at(path))
 }
