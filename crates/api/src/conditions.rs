@@ -2,11 +2,12 @@
 
 use druid_util::lines::Line;
 use jiff::Timestamp;
+use strum::IntoStaticStr;
 
 use crate::{Condition, EtcdStatus, Time};
 
 /// A condition type. [`Kind::meaning`] describes each type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
 pub enum Kind {
     AllFieldsStored,
     AllMembersReady,
@@ -16,6 +17,7 @@ pub enum Kind {
     BackupReady,
     BackupVerified,
     Bootstrapped,
+    #[strum(serialize = "ClusterIDMismatch")]
     ClusterIdMismatch,
     ClusterShared,
     BootstrappedWithExistingCluster,
@@ -35,6 +37,7 @@ pub enum Kind {
     ScaleOperationComplete,
     SecondaryBackupReady,
     Stalled,
+    #[strum(serialize = "TLSHandshakeSucceeded")]
     TlsHandshakeSucceeded,
     UpgradeComplete,
 }
@@ -83,36 +86,7 @@ impl Kind {
 
     /// Returns the `type` of the condition.
     pub fn word(self) -> &'static str {
-        match self {
-            Self::AllFieldsStored => "AllFieldsStored",
-            Self::AllMembersReady => "AllMembersReady",
-            Self::AllMembersUpdated => "AllMembersUpdated",
-            Self::AuthenticationReady => "AuthenticationReady",
-            Self::BackupHistoryConsistent => "BackupHistoryConsistent",
-            Self::BackupReady => "BackupReady",
-            Self::BackupVerified => "BackupVerified",
-            Self::Bootstrapped => "Bootstrapped",
-            Self::BootstrappedWithExistingCluster => "BootstrappedWithExistingCluster",
-            Self::ClusterIdMismatch => "ClusterIDMismatch",
-            Self::ClusterShared => "ClusterShared",
-            Self::CorruptDataReplaced => "CorruptDataReplaced",
-            Self::DataLost => "DataLost",
-            Self::DataVolumesReady => "DataVolumesReady",
-            Self::DatabaseSpaceAvailable => "DatabaseSpaceAvailable",
-            Self::LastSnapshotCompactionSucceeded => "LastSnapshotCompactionSucceeded",
-            Self::MemberDataConsistent => "MemberDataConsistent",
-            Self::MemberDataIntact => "MemberDataIntact",
-            Self::MembersConnected => "MembersConnected",
-            Self::Ready => "Ready",
-            Self::Reconciling => "Reconciling",
-            Self::RestoreSpaceAvailable => "RestoreSpaceAvailable",
-            Self::Restored => "Restored",
-            Self::ScaleOperationComplete => "ScaleOperationComplete",
-            Self::SecondaryBackupReady => "SecondaryBackupReady",
-            Self::Stalled => "Stalled",
-            Self::TlsHandshakeSucceeded => "TLSHandshakeSucceeded",
-            Self::UpgradeComplete => "UpgradeComplete",
-        }
+        self.into()
     }
 }
 
@@ -187,7 +161,7 @@ impl Kind {
 }
 
 /// The status of a condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr)]
 pub enum Truth {
     True,
     False,
@@ -197,11 +171,7 @@ pub enum Truth {
 impl Truth {
     /// Returns the `status` of the condition.
     pub fn word(self) -> &'static str {
-        match self {
-            Self::True => "True",
-            Self::False => "False",
-            Self::Unknown => "Unknown",
-        }
+        self.into()
     }
 
     /// Parses the `status` of a condition. Another controller's value, such as Gardener's `Progressing`, is unknown.

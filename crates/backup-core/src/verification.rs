@@ -11,6 +11,7 @@ mod tests;
 
 use druid_api::VerificationResult;
 use druid_util::lines::{Line, excerpt};
+use strum::IntoStaticStr;
 
 pub use compare::{HashComparison, KeyDigest, compare_hash};
 pub use scratch::{ScratchBudget, ScratchFull};
@@ -19,7 +20,7 @@ pub use tally::{MemberOutcome, Tally};
 /// A message is copied into a Lease, a condition and the operator's state.
 const MAX_MESSAGE_CHARS: usize = 800;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr)]
 pub enum Verdict {
     Verified,
     /// The snapshots are intact, but their data differs from the cluster's.
@@ -61,12 +62,7 @@ impl Verdict {
     }
 
     pub fn word(self) -> &'static str {
-        match self {
-            Self::Verified => "Verified",
-            Self::Mismatch => "Mismatch",
-            Self::NotRestorable => "NotRestorable",
-            Self::Inconclusive(_) => "Inconclusive",
-        }
+        self.into()
     }
 
     fn reason(self) -> Option<&'static str> {

@@ -5,11 +5,12 @@ use std::fmt;
 
 use druid_util::text;
 use serde_json::{Map, Value, json};
+use strum::IntoStaticStr;
 use thiserror::Error;
 
 use crate::render::Release;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
 pub enum Gate {
     /// etcd runs in a container that gets its configuration from the sidecar. Always enabled.
     UseEtcdWrapper,
@@ -29,10 +30,7 @@ impl Gate {
     pub const ALL: [Self; 2] = [Self::UseEtcdWrapper, Self::UpgradeEtcdVersion];
 
     pub fn word(self) -> &'static str {
-        match self {
-            Self::UseEtcdWrapper => "UseEtcdWrapper",
-            Self::UpgradeEtcdVersion => "UpgradeEtcdVersion",
-        }
+        self.into()
     }
 
     pub fn stage(self) -> Stage {
@@ -75,7 +73,7 @@ pub fn is_foreign(name: &str) -> bool {
     Gate::ALL.into_iter().all(|gate| {
         let ours = letters(gate.word());
         let is_truncated = ours.contains(&name) && name.len() * 2 >= ours.len();
-        !is_truncated && text::edit_distance(&name, &ours) > MAX_TYPOS
+        !is_truncated && strsim::levenshtein(&name, &ours) > MAX_TYPOS
     })
 }
 
@@ -266,10 +264,5 @@ mod tests {
         for name in ["QuorumAwareUpdatesWithOnDelete", "UseEtcdSteward", "Etcd"] {
             assert_eq!(gates(&format!("{name}=true")), Ok(Gates::default()));
         }
-        assert_eq!(text::edit_distance("kitten", "sitting"), 3);
-        assert_eq!(
-            (text::edit_distance("", "ab"), text::edit_distance("ab", "")),
-            (2, 2)
-        );
     }
 }

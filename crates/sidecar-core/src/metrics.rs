@@ -8,6 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use druid_util::exposition::{Exposition, Histogram, escaped};
+use strum::IntoStaticStr;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
@@ -18,7 +19,8 @@ pub enum Kind {
 }
 
 /// The class of a snapshot failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Failure {
     Etcd,
     Store,
@@ -263,13 +265,7 @@ impl fmt::Display for Kind {
 
 impl Failure {
     fn word(self) -> &'static str {
-        match self {
-            Self::Etcd => "etcd",
-            Self::Store => "store",
-            Self::Disk => "disk",
-            Self::History => "history",
-            Self::Cancelled => "cancelled",
-        }
+        self.into()
     }
 }
 

@@ -74,22 +74,6 @@ pub fn is_leftover(name: &str) -> bool {
     name.starts_with(['.', '#', '~']) || ends.iter().any(|it| name.ends_with(it))
 }
 
-/// The Levenshtein distance, in bytes.
-pub fn edit_distance(one: &str, other: &str) -> usize {
-    let mut row: Vec<usize> = (1..=other.len()).collect();
-    let mut distance = other.len();
-    for (done, letter) in one.bytes().enumerate() {
-        let mut diagonal = done;
-        distance = done + 1;
-        for (above, wanted) in row.iter_mut().zip(other.bytes()) {
-            let replaced = diagonal + usize::from(letter != wanted);
-            distance = replaced.min(distance + 1).min(*above + 1);
-            diagonal = std::mem::replace(above, distance);
-        }
-    }
-    distance
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with_macros::skip_serializing_none;
+use strum::IntoStaticStr;
 
 use crate::schema::rule;
 use crate::{Decryption, Store, Time};
@@ -62,7 +63,7 @@ pub struct BootstrapStatus {
 }
 
 /// The parsed `status.bootstrap.phase`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr)]
 pub enum BootstrapPhase {
     /// One member runs, with access to the source.
     Restoring,
@@ -75,12 +76,7 @@ pub enum BootstrapPhase {
 
 impl BootstrapPhase {
     pub fn word(self) -> &'static str {
-        match self {
-            Self::Restoring => "Restoring",
-            Self::Starting => "Starting",
-            Self::Completed => "Completed",
-            Self::Skipped => "Skipped",
-        }
+        self.into()
     }
 }
 

@@ -2,9 +2,11 @@
 
 use druid_api::EtcdMember;
 use serde::Serialize;
+use strum::IntoStaticStr;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, IntoStaticStr)]
 #[serde(rename_all = "camelCase")]
+#[strum(serialize_all = "lowercase")]
 pub enum Role {
     Leader,
     Voter,
@@ -23,10 +25,6 @@ impl Role {
     }
 
     pub(crate) fn word(self) -> &'static str {
-        match self {
-            Self::Leader => "leader",
-            Self::Voter => "voter",
-            Self::Learner => "learner",
-        }
+        self.into()
     }
 }

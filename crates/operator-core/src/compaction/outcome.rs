@@ -8,6 +8,7 @@ use druid_upgrade::problem::Diagnostic as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
+use strum::IntoStaticStr;
 
 use super::skip_reason::SkipReason;
 use super::{Act, Limits};
@@ -20,13 +21,14 @@ use crate::render::Identity;
 const FULL_SNAPSHOT_FAILED: &str = "ErrorTriggeringFullSnapshot";
 
 /// The cause of a Job's failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
 pub enum Failure {
     DeadlineExceeded,
     PreemptionByScheduler,
     /// The node has a taint that the pod does not tolerate.
     DeletionByTaintManager,
     /// The pod was evicted, for example by a node drain.
+    #[strum(serialize = "EvictionByEvictionAPI")]
     EvictionByEvictionApi,
     /// kubelet terminated the pod, for example under node pressure.
     TerminationByKubelet,
@@ -38,15 +40,7 @@ pub enum Failure {
 impl Failure {
     /// Returns the reason of the condition.
     pub fn word(self) -> &'static str {
-        match self {
-            Self::DeadlineExceeded => "DeadlineExceeded",
-            Self::PreemptionByScheduler => "PreemptionByScheduler",
-            Self::DeletionByTaintManager => "DeletionByTaintManager",
-            Self::EvictionByEvictionApi => "EvictionByEvictionAPI",
-            Self::TerminationByKubelet => "TerminationByKubelet",
-            Self::ProcessFailure => "ProcessFailure",
-            Self::Unknown => "Unknown",
-        }
+        self.into()
     }
 
     /// Returns the value of the metric label `failureReason`, which is coarser than the condition's reason.

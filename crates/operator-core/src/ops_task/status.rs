@@ -3,6 +3,7 @@
 use druid_api::conditions::{Finding, Kind, Truth};
 use druid_api::{Condition, EtcdOpsTaskStatus, LastError, TaskOperation, TaskResult, Time};
 use jiff::Timestamp;
+use strum::IntoStaticStr;
 
 use super::answer::{Snapshot, TaskOutput};
 use super::failure::{TaskFailure, capitalized};
@@ -15,7 +16,7 @@ use crate::error_description;
 const MAX_ERRORS: usize = 3;
 
 /// The value of `status.lastOperation.type`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr)]
 pub(super) enum Phase {
     Admit,
     Execution,
@@ -23,7 +24,7 @@ pub(super) enum Phase {
 }
 
 /// The value of `status.lastOperation.state`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr)]
 pub(super) enum OperationProgress {
     InProgress,
     Completed,
@@ -333,20 +334,12 @@ fn result(snapshot: &Snapshot) -> TaskResult {
 
 impl Phase {
     fn word(self) -> &'static str {
-        match self {
-            Self::Admit => "Admit",
-            Self::Execution => "Execution",
-            Self::Cleanup => "Cleanup",
-        }
+        self.into()
     }
 }
 
 impl OperationProgress {
     fn word(self) -> &'static str {
-        match self {
-            Self::InProgress => "InProgress",
-            Self::Completed => "Completed",
-            Self::Failed => "Failed",
-        }
+        self.into()
     }
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use druid_api::{EtcdOpsTask, EtcdOpsTaskStatus, TaskResult, Time, names};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use strum::IntoStaticStr;
 
 use super::kind::{Operation, parse_operation};
 use super::policy::seconds;
@@ -41,7 +42,7 @@ pub struct Task {
 }
 
 /// The value of `status.state`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
 pub enum State {
     Pending,
     InProgress,
@@ -186,13 +187,7 @@ impl State {
 
     /// Returns the value for `status.state`.
     pub fn word(self) -> &'static str {
-        match self {
-            Self::Pending => "Pending",
-            Self::InProgress => "InProgress",
-            Self::Succeeded => "Succeeded",
-            Self::Failed => "Failed",
-            Self::Rejected => "Rejected",
-        }
+        self.into()
     }
 
     /// Returns whether the state is final.

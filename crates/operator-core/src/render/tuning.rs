@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use druid_etcd_format::settings::Scalar;
 use druid_upgrade::config_keys;
-use druid_util::text::edit_distance;
 use serde_json::Value;
 
 use self::settings::{ELECTION_TIMEOUT, HEARTBEAT_INTERVAL, SETTINGS, owner};
@@ -79,7 +78,7 @@ fn refuse_key(key: &str) -> SpecError {
     let lowercase = name.to_lowercase();
     let distances = SETTINGS
         .iter()
-        .map(|(it, _)| (edit_distance(it, &lowercase), *it));
+        .map(|(it, _)| (strsim::levenshtein(it, &lowercase), *it));
     let similar = distances
         .min()
         .filter(|(distance, _)| *distance <= 3)

@@ -8,6 +8,7 @@ use std::fmt;
 
 use druid_api::{EtcdStatus, LastError, LastOperation, Time};
 use jiff::Timestamp;
+use strum::IntoStaticStr;
 
 use crate::upgrade_summary::{StatusPhase, UpgradeSummary};
 use crate::{error_description, released_messages};
@@ -18,7 +19,7 @@ const RETRY_SUFFIX: &str = ". Operation will be retried.";
 const UPDATE_BLOCKED: &str = " UpdateBlocked";
 
 /// The values of `lastOperation.type`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
 pub enum OperationKind {
     /// druid never writes this value, but etcd-druid may have.
     Create,
@@ -27,7 +28,7 @@ pub enum OperationKind {
 }
 
 /// The values of `lastOperation.state`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
 pub enum OperationState {
     Processing,
     Succeeded,
@@ -42,11 +43,7 @@ impl OperationKind {
 
     /// Returns the value for `lastOperation.type`.
     pub fn word(self) -> &'static str {
-        match self {
-            Self::Create => "Create",
-            Self::Reconcile => "Reconcile",
-            Self::Delete => "Delete",
-        }
+        self.into()
     }
 
     fn noun(self) -> &'static str {
@@ -76,12 +73,7 @@ impl OperationState {
 
     /// Returns the value for `lastOperation.state`.
     pub fn word(self) -> &'static str {
-        match self {
-            Self::Processing => "Processing",
-            Self::Succeeded => "Succeeded",
-            Self::Error => "Error",
-            Self::Requeue => "Requeue",
-        }
+        self.into()
     }
 }
 
@@ -135,7 +127,7 @@ pub(crate) fn is_update_blocked(operation: &LastOperation) -> bool {
 }
 
 /// The objects that an Etcd owns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
 pub enum Component {
     ServiceAccount,
     Role,
@@ -166,19 +158,7 @@ impl Component {
     ];
 
     pub fn word(self) -> &'static str {
-        match self {
-            Self::ServiceAccount => "ServiceAccount",
-            Self::Role => "Role",
-            Self::RoleBinding => "RoleBinding",
-            Self::MemberLease => "MemberLease",
-            Self::SnapshotLease => "SnapshotLease",
-            Self::PodDisruptionBudget => "PodDisruptionBudget",
-            Self::ClientService => "ClientService",
-            Self::PeerService => "PeerService",
-            Self::NetworkPolicy => "NetworkPolicy",
-            Self::ConfigMap => "ConfigMap",
-            Self::StatefulSet => "StatefulSet",
-        }
+        self.into()
     }
 
     fn code(self) -> &'static str {

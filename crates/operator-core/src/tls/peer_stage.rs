@@ -8,6 +8,7 @@ use druid_api::names;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use strum::IntoStaticStr;
 
 use crate::pods::ready;
 use crate::render::JWT_VOLUME;
@@ -16,7 +17,8 @@ use crate::render::Spec;
 /// Annotation of the pod template: its stage, if that differs from the spec.
 pub(super) const ANNOTATION: &str = "druid.gardener.cloud/peer-tls-stage";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum PeerStage {
     /// The member has no peer certificates.
     Off,
@@ -55,11 +57,7 @@ impl PeerStage {
     }
 
     pub(super) fn word(self) -> &'static str {
-        match self {
-            Self::Off => "off",
-            Self::Dial => "dial",
-            Self::Listen => "listen",
-        }
+        self.into()
     }
 
     pub(super) fn url_prefix(self) -> &'static str {

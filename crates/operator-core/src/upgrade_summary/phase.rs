@@ -1,9 +1,10 @@
 //! The values of `status.upgrade.phase`.
 
 use druid_upgrade::Phase;
+use strum::IntoStaticStr;
 
 /// The record's [`Phase`], or the refusal, wait or pause that interrupts it. See [`Self::meaning`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
 pub enum StatusPhase {
     Preflight,
     Snapshot,
@@ -35,19 +36,7 @@ impl StatusPhase {
 
     /// Returns the name in `status.upgrade.phase` and in metrics.
     pub fn word(self) -> &'static str {
-        match self {
-            Self::Preflight => "Preflight",
-            Self::Snapshot => "Snapshot",
-            Self::Rolling => "Rolling",
-            Self::Finalizing => "Finalizing",
-            Self::Succeeded => "Succeeded",
-            Self::PuttingBack => "PuttingBack",
-            Self::RolledBack => "RolledBack",
-            Self::Blocked => "Blocked",
-            Self::Refused => "Refused",
-            Self::Waiting => "Waiting",
-            Self::Paused => "Paused",
-        }
+        self.into()
     }
 
     /// Returns the user-facing description.

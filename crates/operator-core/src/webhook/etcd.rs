@@ -2,6 +2,7 @@
 
 use druid_api::names;
 use serde_json::Value;
+use strum::IntoStaticStr;
 
 use crate::status::operation::Code;
 
@@ -19,7 +20,7 @@ pub struct ProtectedEtcd {
 
 /// The states in which a reconcile changes objects. `Requeue` and a halted upgrade are excluded, because both can wait
 /// indefinitely for manual intervention.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr)]
 pub enum Work {
     Processing,
     /// The reconcile failed and will be retried.
@@ -28,11 +29,8 @@ pub enum Work {
 
 impl Work {
     /// Returns the value of `status.lastOperation.state`.
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::Processing => "Processing",
-            Self::Error => "Error",
-        }
+    pub fn word(self) -> &'static str {
+        self.into()
     }
 }
 

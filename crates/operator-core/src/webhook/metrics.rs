@@ -28,7 +28,7 @@ impl End {
     };
 
     /// Returns the outcome of a request that got a verdict.
-    pub const fn with(verdict: &Admission) -> Self {
+    pub fn with(verdict: &Admission) -> Self {
         Self {
             decision: verdict.word(),
             code: verdict.code(),

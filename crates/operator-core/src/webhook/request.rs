@@ -6,6 +6,7 @@ use std::fmt;
 use druid_api::names;
 use serde::Deserialize;
 use serde_json::Value;
+use strum::IntoStaticStr;
 use thiserror::Error;
 
 use super::restart::is_restart;
@@ -38,7 +39,7 @@ pub enum Operation {
 }
 
 /// A protected resource type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr)]
 pub enum Component {
     ServiceAccount,
     Service,
@@ -47,6 +48,7 @@ pub enum Component {
     RoleBinding,
     StatefulSet,
     /// The `scale` subresource of a StatefulSet.
+    #[strum(serialize = "StatefulSet")]
     Scale,
     PodDisruptionBudget,
     Lease,
@@ -102,19 +104,8 @@ impl Component {
         }
     }
 
-    const fn word(self) -> &'static str {
-        match self {
-            Self::ServiceAccount => "ServiceAccount",
-            Self::Service => "Service",
-            Self::ConfigMap => "ConfigMap",
-            Self::Role => "Role",
-            Self::RoleBinding => "RoleBinding",
-            Self::StatefulSet | Self::Scale => "StatefulSet",
-            Self::PodDisruptionBudget => "PodDisruptionBudget",
-            Self::Lease => "Lease",
-            Self::PersistentVolumeClaim => "PersistentVolumeClaim",
-            Self::Job => "Job",
-        }
+    fn word(self) -> &'static str {
+        self.into()
     }
 }
 

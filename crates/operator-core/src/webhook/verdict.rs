@@ -4,12 +4,14 @@ use std::fmt;
 
 use druid_api::names;
 use serde_json::{Value, json};
+use strum::IntoStaticStr;
 
 use super::etcd::Work;
 use super::request::{Item, Operation, VERSION};
 
 /// The verdict on a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Admission {
     Allowed(AllowReason),
     /// The request is allowed, and the client gets a warning.
@@ -164,12 +166,8 @@ impl Admission {
     }
 
     /// Returns the value of the metric label `decision`.
-    pub const fn word(&self) -> &'static str {
-        match self {
-            Self::Allowed(_) => "allowed",
-            Self::Warned(_) => "warned",
-            Self::Denied(_) => "denied",
-        }
+    pub fn word(&self) -> &'static str {
+        self.into()
     }
 
     /// Returns the status code inside the `AdmissionReview` response.
