@@ -1,8 +1,8 @@
 //! Backup I/O: [`snapshots`] writes snapshots of a running etcd to a store, and [`restore`] builds a database from
 //! them. The decisions are in [`druid_backup_core`].
 //!
-//! The entry points are `commands` for the command line, and `snapshots`, `restore` and `collect` (garbage collection)
-//! for the sidecar. All of them use [`druid_store`]. The feature `full` adds the commands and the restore tests.
+//! The entry points are `commands` for the command line, and `snapshots`, `restore`, `copy` and `collect` (garbage
+//! collection) for the sidecar. All of them use [`druid_store`]. The feature `full` adds the commands and the restore tests.
 #![cfg_attr(
     not(feature = "full"),
     allow(
@@ -17,6 +17,8 @@ pub(crate) mod capture;
 pub mod collect;
 #[cfg(feature = "full")]
 pub mod commands;
+#[cfg(feature = "full")]
+pub mod copy;
 pub mod full;
 pub mod meter;
 #[cfg(feature = "full")]

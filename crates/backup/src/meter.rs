@@ -3,8 +3,9 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use druid_common::output;
 use druid_common::terminal::Mode;
-use druid_common::{output, units};
+use druid_util::units;
 
 use indicatif::{ProgressBar, ProgressStyle};
 

@@ -16,11 +16,10 @@ pub mod help;
 pub mod kubeconfig;
 #[cfg(feature = "full")]
 pub mod logging;
-pub mod nonce;
 pub mod os;
 pub mod output;
+pub mod random;
 pub mod schedule;
 pub mod terminal;
 pub mod text;
-pub mod units;
 pub mod web;

@@ -8,9 +8,9 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use druid_common::units::counted;
 use druid_objects::{ExportNotes, is_secret};
 use druid_util::lines::{Line, Lines};
+use druid_util::units::counted;
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use druid_common::nonce::nonce;
+use druid_common::random::wide_random_number;
 use druid_common::web::HttpResponse;
 use druid_etcd::transport::{Reply, Transport};
 use druid_etcd::{self as etcd, Client, Endpoint, Kind};
@@ -223,7 +223,7 @@ impl Channel {
         };
         let exchange = Exchange {
             channel: self,
-            nonce: nonce(),
+            nonce: Nonce::new(wide_random_number()),
             is_closed: false,
         };
         let result = Box::pin(exchange.run(request)).await;

@@ -36,7 +36,6 @@ use std::time::Duration;
 use druid_common::clock;
 use druid_common::files::volume::VolumeSpace;
 use druid_common::terminal::Mode;
-use druid_common::units::{counted, duration};
 use druid_etcd::shim::Shim;
 use druid_etcd::{Client, Endpoint};
 use druid_etcd_format::settings::EtcdSettings;
@@ -46,6 +45,7 @@ use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::version::Version;
 use druid_upgrade::problem::{Diagnostic, Problem};
 use druid_upgrade::{Limits, Record, SnapshotState};
+use druid_util::units::{counted, duration};
 use jiff::SignedDuration;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_common::nonce::nonce;
+use druid_common::random::wide_random_number;
 use druid_etcd::transport::{Reply, Transport as _};
 use druid_etcd_format::call::Call;
 use druid_sidecar_core::relay::{
@@ -98,7 +98,10 @@ async fn follow(
 
 /// Each exchange has its own task, so a long call does not block the others.
 async fn respond(worker: Worker, mut annotations: watch::Receiver<Annotations>) {
-    let (mut responder, started) = (Responder::new(nonce()), Instant::now());
+    let (mut responder, started) = (
+        Responder::new(Nonce::new(wide_random_number())),
+        Instant::now(),
+    );
     let mut tasks = JoinSet::new();
     let mut running: BTreeMap<Nonce, AbortHandle> = BTreeMap::new();
     loop {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use druid_backup::collect::Collector;
-use druid_backup::commands::copy;
+use druid_backup::copy;
 use druid_backup::meter::Channel;
 use druid_backup_core::copying::Limits;
 use druid_backup_core::listing::Listing;

@@ -20,11 +20,11 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use druid_common::clock;
 use druid_common::files::writeback;
+use druid_common::random::random_number;
 use tokio::sync::mpsc;
 
 use self::walk::{require_no_broken_link, walk};
 use super::exclusions::ExcludeTag;
-use super::timeouts;
 use super::{Body, ErrorKind, Listed, Piece, Store, StoreError, StoreFuture};
 
 /// Name prefix of temporary files. It contains no `-`, so no tool mistakes such a file for a snapshot.
@@ -224,7 +224,7 @@ fn write(
     let _ = remove_dead_uploads(directory, clock::now().into());
     let beside = directory.join(format!(
         "{UPLOAD}{:0width$x}",
-        timeouts::random_number(),
+        random_number(),
         width = UPLOAD_DIGITS
     ));
     let written = write_to(&beside, pieces, given_up).and_then(|bytes| {

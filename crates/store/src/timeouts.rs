@@ -1,8 +1,8 @@
 //! The timeout and retry policy for store requests.
 
-use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::time::Duration;
 
+use druid_common::random::random_number;
 use druid_util::backoff::Backoff;
 
 use super::ErrorKind;
@@ -82,11 +82,6 @@ impl Retries {
         }
         Err(kind)
     }
-}
-
-/// Returns a random number that is not suitable for cryptography.
-pub fn random_number() -> u64 {
-    RandomState::new().build_hasher().finish()
 }
 
 #[cfg(test)]

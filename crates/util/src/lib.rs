@@ -10,3 +10,4 @@ pub mod quantity;
 pub mod routes;
 pub mod sha256;
 pub mod text;
+pub mod units;

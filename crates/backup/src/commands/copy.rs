@@ -1,15 +1,11 @@
 //! `druid copy`: copies snapshots between backup stores and verifies each object in transit.
 
-mod guards;
-mod summary;
-mod transfer;
-
 use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use druid_backup_core::copying::{self, DestinationInUse, Limits, OwnTimeline, StaleSnapshots};
+use druid_backup_core::copying::{self, Limits};
 use druid_backup_core::listing::Listing;
 use druid_backup_core::retention::Integrity;
 use druid_store::StoreError;
@@ -24,13 +20,10 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 use super::output::{self, Format};
+use crate::copy::{CopyError, CopySummary, ExistingBackups, between};
 use crate::meter::Channel;
-use crate::restore::copy_object::CopyObjectError;
 use crate::restore::integrity;
 use crate::restore::read::ReadError;
-pub use guards::SourceDefect;
-pub use summary::{CopySummary, FailedCopy};
-pub use transfer::{ExistingBackups, between};
 
 /// Copy snapshots from one backup store to another.
 ///
@@ -89,7 +82,7 @@ pub struct Args {
 }
 
 #[derive(Debug, Error)]
-pub enum CopyError {
+enum Error {
     #[error("--max-parallel-copy-operations must be at least 1")]
     ZeroParallelism,
     #[error("{EMPTY_SOURCE} (spec.sourceStore of an EtcdCopyBackupsTask)")]
@@ -101,27 +94,7 @@ pub enum CopyError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
-    Object(#[from] CopyObjectError),
-    #[error("{code}: {0}; {remedy}", code = DestinationInUse::CODE, remedy = DestinationInUse::REMEDY)]
-    InUse(#[from] DestinationInUse),
-    #[error("{code}: {0}; {remedy}", code = DestinationInUse::CODE, remedy = DestinationInUse::REMEDY)]
-    OwnTimeline(#[from] OwnTimeline),
-    #[error(transparent)]
-    Stale(#[from] StaleSnapshots),
-    #[error(
-        "the source cannot replace the backups at the destination: {0}; take a full snapshot in the source, or copy to \
-         another --store-prefix"
-    )]
-    UnrestorableSource(#[from] SourceDefect),
-    #[error(
-        "the encrypted source must be verified before it replaces the backups at the destination; set --encryption-key \
-         (spec.encryption in a new EtcdCopyBackupsTask), or copy to another --store-prefix"
-    )]
-    UnverifiableSource,
-    #[error(transparent)]
-    Read(#[from] ReadError),
-    #[error("the copy task terminated unexpectedly: {0}")]
-    Died(#[from] tokio::task::JoinError),
+    Copy(#[from] CopyError),
 }
 
 /// Interval between checks for a final snapshot.
@@ -144,24 +117,24 @@ pub async fn run(args: Args) -> ExitCode {
     }
 }
 
-async fn open_and_copy(args: &Args) -> Result<CopySummary, CopyError> {
+async fn open_and_copy(args: &Args) -> Result<CopySummary, Error> {
     if args.max_parallel_copy_operations == 0 {
-        return Err(CopyError::ZeroParallelism);
+        return Err(Error::ZeroParallelism);
     }
 
     let to_flags = args.to.flags().with_keys(args.encryption.keys());
     let from_flags = args.from.flags_beside(&to_flags);
     let from = selection::to_read(&from_flags.with_keys(to_flags.keys.clone()));
-    let from = from.map_err(CopyError::OpenSource)?;
+    let from = from.map_err(Error::OpenSource)?;
     let to = to_flags.open(&Env::of_process());
-    let to = to.map_err(CopyError::OpenDestination)?;
+    let to = to.map_err(Error::OpenDestination)?;
 
     let ListedSource {
         listing: source,
         wait_timed_out,
     } = list_source(&from, args).await?;
     if args.require_snapshots && source.snapshots().is_empty() {
-        return Err(CopyError::EmptySource);
+        return Err(Error::EmptySource);
     }
 
     let limits = Limits {
@@ -256,7 +229,7 @@ struct ListedSource {
 }
 
 /// Lists the source, after waiting for a final snapshot if requested.
-async fn list_source(from: &Location, args: &Args) -> Result<ListedSource, CopyError> {
+async fn list_source(from: &Location, args: &Args) -> Result<ListedSource, Error> {
     let started = Instant::now();
     let timeout = args.wait_for_final_snapshot_timeout.0;
     loop {

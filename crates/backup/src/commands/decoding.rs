@@ -6,9 +6,9 @@ use std::process::ExitCode;
 
 use druid_backup_core::changes::Escaped;
 use druid_common::text;
-use druid_common::units::counted;
 use druid_objects::{EncryptionKeys, ObjectProblem, Secrets, SizeLimit};
 use druid_upgrade::problem::Diagnostic;
+use druid_util::units::counted;
 use thiserror::Error;
 
 use super::output;

@@ -11,10 +11,10 @@ use std::process::ExitCode;
 
 use druid_backup_core::changes::Lifecycle;
 use druid_common::text::time;
-use druid_common::units::counted;
 use druid_etcd_format::Revision;
 use druid_etcd_format::mvcc::KeyValue;
 use druid_objects::{Export, LabelSelector, ObjectKey, Prefixes, QueryError, metadata};
+use druid_util::units::counted;
 use jiff::Timestamp;
 use thiserror::Error;
 

@@ -5,9 +5,9 @@ mod timelines;
 use std::iter;
 
 use druid_backup_core::inventory::{Inventory, Restore, Snapshot, SnapshotKind, State};
-use druid_common::units;
 use druid_store::input::Naming;
 use druid_util::lines::{Line, Lines};
+use druid_util::units;
 use jiff::{SignedDuration, Timestamp};
 
 const COLUMNS: usize = 10;

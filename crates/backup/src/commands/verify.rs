@@ -12,11 +12,12 @@ use druid_backup_core::listing::Listing;
 use druid_backup_core::restorable::ReadSoFar;
 use druid_backup_core::timeline::{SelectError, TimelineSelector};
 use druid_backup_core::verification::Verdict;
-use druid_common::{clock, units};
+use druid_common::clock;
 use druid_store::input::{Input, Naming};
 use druid_store::location::Location;
 use druid_store::selection::{StoreSelection, StoreSelectionError};
 use druid_util::lines::Lines;
+use druid_util::units;
 use thiserror::Error;
 use tokio::runtime::Handle;
 

@@ -22,12 +22,12 @@ use druid_backup_core::verification::{
 use druid_common::files::read_at::FileAt;
 use druid_common::files::scratch::{Scratch, Volume};
 use druid_common::files::volume::VolumeSpace;
-use druid_common::units;
 use druid_etcd::{Client, Keys, RangeOptions};
 use druid_etcd_format::Revision;
 use druid_etcd_format::mvcc::KeyValue;
 use druid_store::location::Location;
 use druid_upgrade::etcd::hashkv::Hash;
+use druid_util::units;
 use tokio::runtime::Handle;
 
 use super::database::{self, Replayed, RestoreError};

@@ -56,7 +56,7 @@ impl Member {
 
     /// Responds to every request with 7, after `tamper` has changed the patch.
     async fn sidecar(&self, tamper: fn(&mut Value)) -> Result<u8, RelayError> {
-        let mut responder = Responder::new(nonce());
+        let mut responder = Responder::new(Nonce::new(wide_random_number()));
         loop {
             for (nonce, action) in responder.observe(&self.annotations().await, Duration::ZERO) {
                 let mut patch = match action {

@@ -3,8 +3,8 @@
 
 use std::fmt::Write as _;
 
-use druid_common::units::{bytes, counted, duration, grouped};
 use druid_util::lines::escape_html as escape;
+use druid_util::units::{bytes, counted, duration, grouped};
 
 use super::svg;
 use super::text::{data_words, history_words, measured, source_words, survived_words};

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use druid_common::units::grouped;
 use druid_upgrade::etcd::version::Version;
 use druid_util::lines::escape_html as escape;
+use druid_util::units::grouped;
 
 use crate::logic::report::{Lane, Report, StepResult, UpDown, WriteBucket};
 

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use comfy_table::{Attribute, Cell, Color, Table, presets};
 use druid_backup::restore::progress::{Observer, Progress};
 use druid_common::terminal::Mode;
-use druid_common::units::{bytes, counted, duration, grouped};
 use druid_upgrade::etcd::version::Version;
 use druid_util::lines::{Line, Lines as Text};
+use druid_util::units::{bytes, counted, duration, grouped};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::text::{data_words, history_words, measured, source_words, survived_words};

@@ -1,6 +1,6 @@
 //! Phrases shared by the terminal summary and the HTML report.
 
-use druid_common::units::{bytes, counted, duration, grouped};
+use druid_util::units::{bytes, counted, duration, grouped};
 
 use crate::logic::report::{HashKv, Source, Survived};
 

@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use druid_common::random::random_number;
 use http::Method;
 use serde::Deserialize;
 
@@ -15,7 +16,6 @@ use super::transport::{Call, Transport};
 use crate::credentials::AbsAccount;
 use crate::exclusions::ExcludeTag;
 use crate::site::Site;
-use crate::timeouts::random_number;
 use crate::{ErrorKind, Listed};
 
 const API_VERSION: &str = "2022-11-02";

@@ -9,6 +9,7 @@ mod lost_segments;
 use std::ops::Range;
 
 use bytes::Bytes;
+use druid_common::random::random_number;
 use http::{Method, Response};
 use serde::Deserialize;
 use serde_json::json;
@@ -19,7 +20,6 @@ use super::http_client::header;
 use super::keystone::PLACEHOLDER;
 use super::protocol::{MultipartUpload, Protocol, encode, encode_path, read_range};
 use super::transport::{Call, Transport};
-use crate::timeouts::random_number;
 use crate::{ErrorKind, Listed};
 
 #[derive(Debug)]

@@ -4,8 +4,9 @@
 use std::io::{self, Write};
 
 use druid_backup_core::changes::{AssessedBurst, Entry, Operation, Summary};
-use druid_common::{output, units};
+use druid_common::output;
 use druid_util::lines::{Line, Lines};
+use druid_util::units;
 
 use crate::commands::output::Format;
 

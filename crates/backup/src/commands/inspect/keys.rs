@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use druid_backup_core::listing::{Listing, Object};
-use druid_common::units;
 use druid_store::encrypted::recipients;
 use druid_store::{Store, StoreError};
 use druid_util::lines::Lines;
+use druid_util::units;
 use jiff::Timestamp;
 use serde::Serialize;
 use tokio::task::JoinSet;

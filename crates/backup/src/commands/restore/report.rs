@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use druid_backup_core::origin::Origin;
 use druid_backup_core::raft_index::is_raised;
 use druid_backup_core::timeline::{REVISION_BUMP, TimelineId};
-use druid_common::units;
 use druid_store::input::Input;
 use druid_util::lines::Lines;
+use druid_util::units;
 use jiff::Timestamp;
 use serde::Serialize;
 

@@ -1,8 +1,8 @@
 //! Renders a report as text. Each section names the moment that its figures describe.
 
 use druid_backup_core::usage::{Breakdown, Figures, Groups, Moment, Row};
-use druid_common::units::{bytes, counted, grouped};
 use druid_util::lines::{Lines, excerpt};
+use druid_util::units::{bytes, counted, grouped};
 
 use super::report::Report;
 

@@ -11,7 +11,7 @@ use druid_backup_core::timeline::Reason;
 use test_support::damage::Damage;
 
 use super::{Fixture, History, forks, gz};
-use crate::commands::copy::{self, CopyError, CopySummary, ExistingBackups};
+use crate::copy::{self, CopyError, CopySummary, ExistingBackups};
 use crate::meter::{Channel, Meter};
 use crate::restore::copy_object::{CopyObjectError, copy_object};
 use crate::restore::read::ReadError;

@@ -1,6 +1,6 @@
 //! Human-readable formatting of counts, sizes and durations.
 
-pub use druid_util::quantity::format_bytes as bytes;
+pub use crate::quantity::format_bytes as bytes;
 
 /// Adds thousands separators: `12,345`.
 pub fn grouped(number: u64) -> String {

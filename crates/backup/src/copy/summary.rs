@@ -3,8 +3,8 @@
 use std::fmt;
 
 use druid_backup_core::names::Key;
-use druid_common::units;
 use druid_util::lines::Lines;
+use druid_util::units;
 use serde::{Serialize, Serializer};
 
 #[derive(Debug, Default, Serialize)]
@@ -52,7 +52,7 @@ fn joined<S: Serializer>(warnings: &[String], serializer: S) -> Result<S::Ok, S:
 }
 
 impl CopySummary {
-    pub(super) fn warn(&mut self, warning: &str) {
+    pub(crate) fn warn(&mut self, warning: &str) {
         if self.warnings.iter().all(|it| it != warning) {
             self.warnings.push(warning.to_owned());
         }
@@ -68,7 +68,7 @@ impl CopySummary {
         }
     }
 
-    pub(super) fn text(&self) -> Lines {
+    pub(crate) fn text(&self) -> Lines {
         let mut text = Lines::default();
         text.add(format_args!(
             "Copied {}, {}; {} already present, {} skipped.",

@@ -16,10 +16,11 @@ use druid_backup_core::encryption::plaintext_in_newest_chain;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::names::Key;
 use druid_backup_core::timeline::{Timeline, TimelineId};
-use druid_common::{clock, units};
+use druid_common::clock;
 use druid_store::location::{Location, MAX_RECORD_BYTES};
 use druid_store::put::put_bytes;
 use druid_store::{ErrorKind, StoreError};
+use druid_util::units;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
