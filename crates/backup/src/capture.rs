@@ -293,6 +293,7 @@ impl CaptureTask {
             Kind::DeadlineExceeded(_)
             | Kind::Unreachable(_)
             | Kind::Unavailable(_)
+            | Kind::Declined(_)
             | Kind::Tls(_)
             | Kind::RequestTimedOut(_)
             | Kind::LeaderChanged

@@ -43,6 +43,11 @@ pub enum Kind {
     /// The connection broke, or the member was stopping, while the request was in flight.
     #[error("unavailable: {0}")]
     Unavailable(String),
+    /// The member declined the HTTP/2 stream, usually in a graceful shutdown. gRPC clients resend such a request at once.
+    /// A relayed reply reports it as `Unavailable`, because released operators reject an unknown variant.
+    #[error("unavailable: {0}")]
+    #[serde(rename(serialize = "unavailable"), skip_deserializing)]
+    Declined(String),
     /// The TLS handshake failed, so the request was never sent.
     #[error("{0}")]
     Tls(TlsFailure),
@@ -129,7 +134,7 @@ impl Error {
     pub(crate) fn may_be_from_grpc_only_port(&self) -> bool {
         matches!(
             self.kind,
-            Kind::Unavailable(_) | Kind::BadAnswer(_) | Kind::Other { .. }
+            Kind::Unavailable(_) | Kind::Declined(_) | Kind::BadAnswer(_) | Kind::Other { .. }
         )
     }
 
@@ -156,6 +161,7 @@ impl Error {
         match &self.kind {
             Kind::DeadlineExceeded(_)
             | Kind::Unavailable(_)
+            | Kind::Declined(_)
             | Kind::RequestTimedOut(_)
             | Kind::LeaderChanged
             | Kind::BadAnswer(_)
@@ -187,6 +193,7 @@ impl Error {
             Kind::DeadlineExceeded(_)
             | Kind::Unreachable(_)
             | Kind::Unavailable(_)
+            | Kind::Declined(_)
             | Kind::RequestTimedOut(_)
             | Kind::LeaderChanged
             | Kind::NoLeader
@@ -293,9 +300,24 @@ pub(super) fn of_transport(error: &(dyn StdError + 'static)) -> Kind {
     });
     if never_sent {
         Kind::Unreachable(last)
+    } else if chain
+        .iter()
+        .filter_map(|cause| cause.downcast_ref())
+        .any(is_declined)
+    {
+        Kind::Declined(last)
     } else {
         Kind::Unavailable(last)
     }
+}
+
+/// HTTP/2 guarantees that the server has not processed a stream that a graceful `GOAWAY` excludes, or that it has reset
+/// with `REFUSED_STREAM`.
+fn is_declined(error: &h2::Error) -> bool {
+    let is_graceful = error.is_go_away() && error.reason() == Some(h2::Reason::NO_ERROR);
+    let is_refused = error.is_reset() && error.reason() == Some(h2::Reason::REFUSED_STREAM);
+
+    error.is_remote() && (is_graceful || is_refused)
 }
 
 /// Returns the error and all its causes. `io::Error::source` skips the wrapped error, so that is unwrapped explicitly.
@@ -344,6 +366,39 @@ fn refused_certificate(alert: &str) -> TlsFailure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Returns the failure of a write to a server that resets the stream.
+    async fn write_reset_with(reason: h2::Reason) -> Kind {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            let (stream, _) = listener.accept().await.unwrap();
+            let mut connection = h2::server::handshake(stream).await.unwrap();
+            while let Some(Ok((_, mut response))) = connection.accept().await {
+                response.send_reset(reason);
+            }
+        });
+
+        let client = crate::Client::new(url.parse().unwrap(), None).unwrap();
+        let write = client.put(b"key", b"value", None, Duration::from_secs(30));
+        write.await.unwrap_err().kind
+    }
+
+    #[tokio::test]
+    async fn only_a_refused_stream_is_declined() {
+        let refused = write_reset_with(h2::Reason::REFUSED_STREAM).await;
+        assert!(matches!(refused, Kind::Declined(_)), "{refused:?}");
+
+        let failed = write_reset_with(h2::Reason::INTERNAL_ERROR).await;
+        assert!(matches!(failed, Kind::Unavailable(_)), "{failed:?}");
+    }
+
+    #[test]
+    fn a_declined_request_is_relayed_as_unavailable() {
+        let relayed = serde_json::to_value(Kind::Declined("why".to_owned())).unwrap();
+        let kind: Kind = serde_json::from_value(relayed).unwrap();
+        assert_eq!(kind, Kind::Unavailable("why".to_owned()));
+    }
 
     #[test]
     fn a_tls_failure_is_relayed_as_text_and_keeps_its_type() {

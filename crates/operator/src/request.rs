@@ -29,13 +29,24 @@ impl ApiError {
         self.status() == Some(409)
     }
 
+    /// Returns whether a creation was denied because its namespace is being deleted.
+    pub(crate) fn is_namespace_terminating(&self) -> bool {
+        let details = self.response().and_then(|status| status.details.as_ref());
+        let mut causes = details.into_iter().flat_map(|details| &details.causes);
+        causes.any(|cause| cause.reason == "NamespaceTerminating")
+    }
+
     /// Returns the HTTP status code, if the API server responded.
     pub(crate) fn status(&self) -> Option<u16> {
+        self.response().map(|status| status.code)
+    }
+
+    fn response(&self) -> Option<&kube::core::Status> {
         let Self::Kube { source, .. } = self else {
             return None;
         };
         if let kube::Error::Api(status) = source.as_ref() {
-            Some(status.code)
+            Some(status)
         } else {
             None
         }

@@ -11,13 +11,6 @@ use crate::logic::oracle::gaps::Window;
 
 const RESEND_DELAY: Duration = Duration::from_millis(10);
 
-/// h2's messages for a stream that the server declined with a graceful `GOAWAY` or with `REFUSED_STREAM`. In both cases,
-/// HTTP/2 guarantees that the server has not processed the request.
-const DECLINED: [&str; 2] = [
-    "connection error received: not a result of an error",
-    "stream error received: refused stream",
-];
-
 /// Sends a request to `first`, and resends it until a member accepts it or [`TIMEOUT`] expires. `attempt` gets the
 /// remaining time.
 pub(super) async fn send<T, F: Future<Output = Result<T, Error>>>(
@@ -61,10 +54,7 @@ pub(super) async fn send<T, F: Future<Output = Result<T, Error>>>(
 }
 
 fn is_unprocessed(kind: &Kind) -> bool {
-    if let Kind::Unavailable(message) = kind {
-        return DECLINED.iter().any(|it| message.starts_with(it));
-    }
-    matches!(kind, Kind::Unreachable(_))
+    matches!(kind, Kind::Unreachable(_) | Kind::Declined(_))
 }
 
 /// Omits the member and the remaining time of the last attempt, so that equal failures are counted together.

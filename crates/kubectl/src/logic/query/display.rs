@@ -55,6 +55,9 @@ impl Content {
 }
 
 /// Replaces the commands and flags that a message recommends with those of the plugin.
+///
+/// The query runs the Etcd's image, which can be any released version and knows nothing of the plugin. Only this
+/// translation therefore works for every Etcd. It changes what is printed, and no decision reads its result.
 pub(crate) fn with_plugin_remedies(message: &str, etcd: &str) -> String {
     let mut message = message
         .replace(

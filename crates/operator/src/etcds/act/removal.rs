@@ -75,8 +75,7 @@ async fn is_namespace_terminating(apis: &Apis, key: &ObjectKey) -> bool {
         },
     );
     let created = with_timeout("create a ConfigMap", api.create(&params, &probe)).await;
-    created
-        .is_err_and(|it| it.status() == Some(403) && it.to_string().contains("is being terminated"))
+    created.is_err_and(|error| error.is_namespace_terminating())
 }
 
 /// Deletes the Etcd's objects, unless they are to be orphaned. Returns `true` once the operator's finalizer is removed.
