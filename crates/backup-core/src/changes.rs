@@ -16,7 +16,7 @@ mod walk;
 pub use ancestry::{Ancestry, Position};
 pub use bursts::{Burst, Bursts, DeletionStart};
 pub use escape::{Escaped, unescape};
-pub use filter::{Entry, Filter, Operation, Period};
+pub use filter::{Entry, Filter, Operation, Period, is_empty_period};
 pub use lifecycle::{Lifecycle, Phase};
 pub use summary::{AssessedBurst, DescribedNote, Summary};
 pub use walk::{Note, Slice, Walk};

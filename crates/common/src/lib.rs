@@ -6,6 +6,7 @@
 //! results.
 
 pub mod body_budget;
+pub mod cancellation;
 pub mod clock;
 pub mod exit;
 #[cfg(feature = "full")]

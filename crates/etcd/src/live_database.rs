@@ -13,10 +13,10 @@ mod tests;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use druid_common::cancellation::{CancelOnDrop, CancellationToken};
 use druid_common::files::read_at::FileAt;
 use druid_common::files::scratch::{Scratch, Volume};
 use druid_etcd_format::bolt::ReadAt;
@@ -140,15 +140,19 @@ impl Transaction {
             return Err(LiveReadError::TooSmall);
         }
 
-        let waiting = Arc::new(());
-        let caller = Arc::downgrade(&waiting);
+        let awaited = CancelOnDrop::default();
+        let cancellation = awaited.token();
         let head = std::mem::take(&mut self.head);
         let database = path.to_owned();
 
         // A defragmentation replaces the file, but not during a transaction, so the file is opened only now.
         let result = spawn_blocking(move || {
             let file = FileAt::open(&database)?;
-            read(FileView { head, file, caller })
+            read(FileView {
+                head,
+                file,
+                cancellation,
+            })
         })
         .await?;
 
@@ -201,7 +205,7 @@ pub(crate) struct FileView {
     /// The beginning of the snapshot stream.
     head: Vec<u8>,
     file: FileAt,
-    caller: Weak<()>,
+    cancellation: CancellationToken,
 }
 
 impl FileView {
@@ -223,7 +227,7 @@ impl ReadAt for FileView {
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
-        if self.caller.strong_count() == 0 {
+        if self.cancellation.is_canceled() {
             return Err(io::Error::other("the read was canceled"));
         }
         let from_head = self.head.as_slice().read_at(offset, into);

@@ -1,5 +1,6 @@
 //! Reads the status of a Job and its pod. Source: `JobStatus` of `batch/v1`, Kubernetes v1.34.
 
+use druid_api::conditions::Truth;
 use druid_api::names;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobCondition};
@@ -141,7 +142,7 @@ pub fn has_had_pod(job: &Job) -> bool {
 pub fn condition<'a>(job: &'a Job, kind: &str) -> Option<&'a JobCondition> {
     let all = job.status.as_ref().and_then(|it| it.conditions.as_deref());
     let mut all = all.unwrap_or_default().iter();
-    all.find(|it| it.type_ == kind && it.status == "True")
+    all.find(|it| it.type_ == kind && Truth::from_status(&it.status) == Truth::True)
 }
 
 /// The kind of a Job's owner.

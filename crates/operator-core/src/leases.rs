@@ -55,12 +55,16 @@ pub struct Thresholds {
     pub not_ready: SignedDuration,
 }
 
+impl Thresholds {
+    pub const DEFAULT: Self = Self {
+        unknown: SignedDuration::from_mins(1),
+        not_ready: SignedDuration::from_mins(5),
+    };
+}
+
 impl Default for Thresholds {
     fn default() -> Self {
-        Self {
-            unknown: SignedDuration::from_mins(1),
-            not_ready: SignedDuration::from_mins(5),
-        }
+        Self::DEFAULT
     }
 }
 

@@ -3,11 +3,14 @@
 //! A denied pod appears in no status. Its controller only records the Event `FailedCreate`. Sources: `RealPodControl`
 //! for Jobs, and `StatefulPodControl`.
 
+use druid_api::conditions::Truth;
 use druid_upgrade::problem::Diagnostic;
 use druid_util::lines::Line;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Event, Pod};
 use thiserror::Error;
+
+use crate::pods::condition_if;
 
 /// A new pod is briefly unschedulable while its volume is provisioned.
 const SCHEDULING_GRACE: SignedDuration = SignedDuration::from_secs(15);
@@ -34,9 +37,7 @@ pub enum PodBlocker {
 
 impl PodBlocker {
     pub fn from_pod(pod: &Pod, now: Timestamp) -> Option<Self> {
-        let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
-        let unscheduled = conditions
-            .find(|condition| condition.type_ == "PodScheduled" && condition.status == "False")?;
+        let unscheduled = condition_if(pod, "PodScheduled", Truth::False)?;
 
         let age = now.duration_since(pod.metadata.creation_timestamp.as_ref()?.0);
         if age < SCHEDULING_GRACE {

@@ -2,19 +2,25 @@
 
 mod facts;
 
+use druid_api::conditions::Truth;
 use druid_upgrade::etcd::links::SETTLE_TIME;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 
 pub use self::facts::{PodFacts, PodProblem};
 
-pub(crate) fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
+pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
     let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
     conditions.find(|condition| condition.type_ == kind)
 }
 
-pub(crate) fn is_true(pod: &Pod, kind: &str) -> bool {
-    condition(pod, kind).is_some_and(|condition| condition.status == "True")
+/// Returns a condition if it has the given status.
+pub fn condition_if<'a>(pod: &'a Pod, kind: &str, status: Truth) -> Option<&'a PodCondition> {
+    condition(pod, kind).filter(|condition| Truth::from_status(&condition.status) == status)
+}
+
+pub fn is_true(pod: &Pod, kind: &str) -> bool {
+    condition_if(pod, kind, Truth::True).is_some()
 }
 
 /// Returns when the pod last became ready or unready.

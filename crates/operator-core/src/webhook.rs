@@ -35,8 +35,7 @@ pub use verdict::{Admission, AllowReason, Denial, Warning, failure};
 
 use crate::config::{Protection, ServiceAccount};
 
-/// The route of the webhook, identical to etcd-druid's.
-pub const PATH: &str = "/webhooks/etcdcomponents";
+pub use druid_util::routes::WEBHOOK_PATH as PATH;
 
 /// A verdict, or the objects that must be fetched to reach one.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use druid_etcd::transport::{Reply, Transport};
 use druid_etcd::{self as etcd, Client, Endpoint, Kind};
 use druid_etcd_format::call::Call;
 use druid_operator_core::etcds::{process, ready};
-use druid_operator_core::leases::renew_time;
+use druid_operator_core::leases::{Thresholds, renew_time};
 use druid_operator_core::render::owner_labels;
 use druid_sidecar_core::relay::{
     Nonce, Operation, Request, Response, SidecarReply, SidecarRequest, TRANSIT, is_supported,
@@ -23,7 +23,7 @@ use druid_upgrade::etcd::cluster::Process;
 use druid_upgrade::etcd::member_template::MemberTemplate;
 use druid_upgrade::etcd::version::Version;
 use http::StatusCode;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -42,8 +42,6 @@ const MAX_POLL: Duration = Duration::from_secs(1);
 /// The transit time for the status of a member whose pod is not ready. Such a member is unhealthy whatever it
 /// answers, so an observation does not wait long for it.
 const UNREADY_TRANSIT: Duration = Duration::from_secs(1);
-/// A sidecar renews its Lease every 10 s by default.
-const MAX_HEARTBEAT_AGE: SignedDuration = SignedDuration::from_mins(1);
 const SIDECAR_CONTAINER: &str = "backup-restore";
 
 /// Why a relayed call has no result.
@@ -189,7 +187,7 @@ impl Channel {
 
     /// Returns whether the sidecar also reaches the API server, as far as its heartbeat shows.
     pub(super) fn is_connected(&self, now: Timestamp) -> bool {
-        let is_recent = |renewed| now.duration_since(renewed) < MAX_HEARTBEAT_AGE;
+        let is_recent = |renewed| now.duration_since(renewed) < Thresholds::DEFAULT.unknown;
         self.is_available() && self.renewed.is_some_and(is_recent)
     }
 

@@ -17,9 +17,6 @@ use serde_json::Value;
 /// The annotation of a member Lease that skips the comparison.
 pub const SKIP_VOLUME_CHECK: &str = "druid.gardener.cloud/skip-volume-check";
 
-/// The cluster version of a new cluster, until all members have reported their versions.
-const INITIAL_CLUSTER_VERSION: Minor = Minor::new(3, 0);
-
 /// What the API server reports about the member Lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseIdentity {
@@ -67,9 +64,7 @@ pub enum Mismatch {
 
 impl Mismatch {
     pub fn find(data: &DataSummary, has_peers: bool) -> Option<Self> {
-        let data_version = data
-            .version
-            .filter(|version| *version != INITIAL_CLUSTER_VERSION);
+        let data_version = data.version.filter(|version| version.is_decided());
         if let Some((data, image)) = data_version.zip(data.binary_version)
             && data != image
         {

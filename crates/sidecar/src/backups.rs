@@ -1,7 +1,5 @@
 //! The backup store operations of an initialization: list, compare histories, and restore.
 
-use std::sync::Arc;
-
 use druid_backup::restore::fingerprint::fingerprint_at;
 use druid_backup::restore::fork::ForkLimits;
 use druid_backup::restore::progress::Unobserved;
@@ -10,6 +8,7 @@ use druid_backup_core::history::History;
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::restorable::coverage_by_name;
 use druid_backup_core::timeline::{SelectError, TimelineSelector};
+use druid_common::cancellation::CancelOnDrop;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::continuity::{self, LocalHistory, TaskHold};
 use druid_sidecar_core::initialize::StoreState;
@@ -113,14 +112,14 @@ impl StoreBackups {
     ) -> Result<(), BackupsError> {
         let listing = self.listing_for(request).await?;
 
-        let waiting = Arc::new(());
-        let caller = Arc::downgrade(&waiting);
+        let awaited = CancelOnDrop::default();
+        let cancellation = awaited.token();
         let Self {
             location, restorer, ..
         } = self.clone();
         blocking(move || {
             let _permit = permit;
-            Ok(restorer.prepare(&location, &listing, member, request, caller)?)
+            Ok(restorer.prepare(&location, &listing, member, request, cancellation)?)
         })
         .await
     }

@@ -5,6 +5,9 @@
 
 use std::fmt;
 
+/// The route of the webhook, identical to etcd-druid's.
+pub const WEBHOOK_PATH: &str = "/webhooks/etcdcomponents";
+
 /// Carries the UID of the member Lease, which shows that the caller may read that Lease. `kubectl druid` cannot present
 /// a certificate, because the API server proxies its requests.
 pub const LEASE_UID_HEADER: &str = "druid-lease-uid";
@@ -195,7 +198,7 @@ pub const ROUTES: &[Route] = {
         route(Operator, "/healthz", Anyone, "Reports that the operator runs"),
         route(Operator, "/readyz", Anyone, "Reports whether the operator is ready"),
         route(Operator, "/metrics", Anyone, "Returns the operator's metrics, with the names of all Etcds"),
-        route(Webhook, "/webhooks/etcdcomponents", Anyone, "Evaluates an admission request, and changes nothing"),
+        route(Webhook, WEBHOOK_PATH, Anyone, "Evaluates an admission request, and changes nothing"),
         route(Snapshot, "/metrics", Anyone, "Returns the backup metrics, only with `--metrics-address`"),
     ]
 };

@@ -38,6 +38,11 @@ pub struct Period {
     pub to_revision: Option<Revision>,
 }
 
+/// Returns whether a period starts after its end or in the future.
+pub fn is_empty_period(since: Timestamp, until: Option<Timestamp>, now: Timestamp) -> bool {
+    since > now || until.is_some_and(|until| since > until)
+}
+
 impl Period {
     pub fn includes(&self, revision: Revision) -> bool {
         self.from_revision.is_none_or(|from| from < revision)

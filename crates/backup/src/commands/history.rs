@@ -9,6 +9,7 @@ use std::num::NonZeroU64;
 use std::process::ExitCode;
 
 use druid_backup_core::changes::Period;
+use druid_backup_core::changes::is_empty_period;
 use druid_backup_core::listing::Refusal;
 use druid_backup_core::point::Target;
 use druid_backup_core::timeline::TimelineSelector;
@@ -149,7 +150,7 @@ async fn open(mut args: Args) -> Result<ExitCode, Error> {
 impl Args {
     fn period(&self) -> Result<Period, Error> {
         if let Some(since) = self.since
-            && since > self.until.unwrap_or_else(clock::now)
+            && is_empty_period(since, self.until, clock::now())
         {
             return Err(Error::EmptyPeriod(since));
         }

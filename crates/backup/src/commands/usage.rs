@@ -10,6 +10,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::ExitCode;
 
+use druid_backup_core::changes::is_empty_period;
 use druid_backup_core::changes::unescape;
 use druid_backup_core::point::Target;
 use druid_backup_core::timeline::TimelineSelector;
@@ -111,7 +112,7 @@ async fn open_and_measure(args: Args) -> Result<Report, Error> {
     let now = clock::now();
     let until = args.until.filter(|until| *until <= now);
     if let Some(since) = args.since
-        && since > until.unwrap_or(now)
+        && is_empty_period(since, until, now)
     {
         return Err(Error::EmptyPeriod(since));
     }

@@ -6,7 +6,6 @@ use std::cell::Cell;
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use druid_api::VerificationResult;
@@ -19,6 +18,7 @@ use druid_backup_core::verification::{
     Cause, HashComparison, KeyDigest, MemberOutcome, ScratchBudget, ScratchFull, Tally, Verdict,
     compare_hash,
 };
+use druid_common::cancellation::{CancelOnDrop, CancellationToken};
 use druid_common::files::read_at::FileAt;
 use druid_common::files::scratch::{Scratch, Volume};
 use druid_common::files::volume::VolumeSpace;
@@ -78,13 +78,16 @@ impl Stop {
 impl RestoreTest {
     /// Runs the test. Dropping the future cancels it. `permit` is held until the scratch space is free again.
     pub async fn run(self, permit: impl Send + 'static) -> VerificationResult {
-        let (runtime, caller, started) = (Handle::current(), Arc::new(()), Instant::now());
-        let waiting = Arc::downgrade(&caller);
+        let runtime = Handle::current();
+        let started = Instant::now();
+        let awaited = CancelOnDrop::default();
+        let cancellation = awaited.token();
+
         let work = tokio::task::spawn_blocking(move || {
             let mut run = Run {
                 test: &self,
                 runtime,
-                caller: waiting,
+                cancellation,
                 details: VerificationResult::default(),
             };
             let result = match run.execute() {
@@ -101,7 +104,7 @@ impl RestoreTest {
             }
         });
         let result = work.await;
-        drop(caller);
+        drop(awaited);
         result.unwrap_or_else(|error| Verdict::Inconclusive(Cause::Unavailable).because(error))
     }
 }
@@ -110,7 +113,7 @@ impl RestoreTest {
 struct Run<'a> {
     test: &'a RestoreTest,
     runtime: Handle,
-    caller: Weak<()>,
+    cancellation: CancellationToken,
     details: VerificationResult,
 }
 
@@ -332,10 +335,10 @@ impl Run<'_> {
     }
 
     fn require_caller(&self) -> Result<(), Stop> {
-        let caller = self.caller.upgrade();
-        caller
-            .map(drop)
-            .ok_or_else(|| Stop::unavailable("the restore test was canceled"))
+        if self.cancellation.is_canceled() {
+            return Err(Stop::unavailable("the restore test was canceled"));
+        }
+        Ok(())
     }
 
     fn require_space(&self) -> Result<(), Stop> {
@@ -391,6 +394,8 @@ impl Observer for Watchdog<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use druid_backup_core::names::Prefix;
     use druid_store::local::Local;
 
@@ -404,11 +409,13 @@ mod tests {
             prefix: Prefix::parse("").unwrap(),
             address: String::new(),
         };
-        let (scratch, caller) = (tempfile::tempdir().unwrap(), Arc::new(()));
-        for (reserve, caller, expected) in [
-            (0, Arc::downgrade(&caller), None),
-            (0, Weak::new(), Some(Cause::Unavailable)),
-            (u64::MAX, Arc::downgrade(&caller), Some(Cause::NoSpace)),
+        let scratch = tempfile::tempdir().unwrap();
+        let awaited = CancelOnDrop::default();
+        let canceled = CancelOnDrop::default().token();
+        for (reserve, cancellation, expected) in [
+            (0, awaited.token(), None),
+            (0, canceled, Some(Cause::Unavailable)),
+            (u64::MAX, awaited.token(), Some(Cause::NoSpace)),
         ] {
             let test = RestoreTest {
                 listing: location.listing().await.unwrap(),
@@ -424,7 +431,7 @@ mod tests {
             let mut run = Run {
                 test: &test,
                 runtime: Handle::current(),
-                caller,
+                cancellation,
                 details: VerificationResult::default(),
             };
             let stop = tokio::task::block_in_place(|| run.restore(Retained::LiveKeys).err());

@@ -103,6 +103,7 @@ impl DataDir {
         self.read_record(LEASE_UID)
     }
 
+    /// Compares with the file at every heartbeat, because a remembered value would outlast an emptied volume.
     pub fn record_lease_uid(&self, uid: Option<&str>) -> Result<(), DataDirError> {
         match uid {
             _ if uid == self.lease_uid()?.as_deref() => Ok(()),

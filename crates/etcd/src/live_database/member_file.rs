@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use druid_common::cancellation::CancelOnDrop;
 use druid_common::files::read_at::FileAt;
 use druid_etcd_format::bolt::{self, LastCommit};
 use druid_etcd_format::snapshot_file::Extent;
@@ -152,14 +153,18 @@ impl MemberFile {
         &self,
         read: impl FnOnce(FileView) -> Result<T, FileError> + Send + 'static,
     ) -> Result<T, LiveReadError> {
-        let waiting = Arc::new(());
-        let caller = Arc::downgrade(&waiting);
+        let awaited = CancelOnDrop::default();
+        let cancellation = awaited.token();
         let head = self.transaction.head.clone();
         let file = Arc::clone(&self.file);
 
         on_file(&self.path, move || {
             let file = FileAt::new(file.try_clone()?)?;
-            read(FileView { head, file, caller })
+            read(FileView {
+                head,
+                file,
+                cancellation,
+            })
         })
         .await
     }

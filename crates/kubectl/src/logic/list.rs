@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use druid_api::conditions::{self, Kind};
+use druid_api::conditions::{self, Kind, Truth};
 use druid_api::{Etcd, EtcdStatus, Time};
 use druid_util::lines::Lines;
 use jiff::Timestamp;
@@ -171,9 +171,9 @@ fn backup(etcd: &Etcd) -> &'static str {
     }
     let condition = etcd.status.as_ref();
     let condition = condition.and_then(|it| conditions::find(it, Kind::BackupReady));
-    match condition.map(|it| it.status.as_str()) {
-        Some("True") => "ready",
-        Some("False") => "failing",
-        Some(_) | None => "unknown",
+    match condition.map(druid_api::Condition::truth) {
+        Some(Truth::True) => "ready",
+        Some(Truth::False) => "failing",
+        Some(Truth::Unknown) | None => "unknown",
     }
 }

@@ -15,6 +15,7 @@ use super::{Act, Limits};
 use crate::jobs::JobOutcome;
 use crate::ops_task::{TaskFailure, TaskOutput};
 use crate::pod_blocker::PodBlocker;
+use crate::pods::condition_if;
 use crate::render::Identity;
 
 /// The reason of the condition when the sidecar did not take a full snapshot.
@@ -59,10 +60,7 @@ impl Failure {
     /// Determines why a pod failed, using the reasons of the pod condition `DisruptionTarget` in Kubernetes v1.34.
     fn of(pod: &Pod) -> Self {
         let status = pod.status.as_ref();
-        let conditions = status.and_then(|it| it.conditions.as_deref());
-        let mut conditions = conditions.unwrap_or_default().iter();
-        let disrupted = conditions.find(|it| it.type_ == "DisruptionTarget" && it.status == "True");
-        if let Some(disrupted) = disrupted {
+        if let Some(disrupted) = condition_if(pod, "DisruptionTarget", Truth::True) {
             return match disrupted.reason.as_deref() {
                 Some("PreemptionByScheduler") => Self::PreemptionByScheduler,
                 Some("DeletionByTaintManager") => Self::DeletionByTaintManager,

@@ -84,7 +84,7 @@ impl Predecessor {
         found.map(Some).ok_or(SpecError::NoImageForData { minor })
     }
 
-    /// A new cluster briefly has the cluster version 3.0.
+    /// No image exists for a version before the base. That includes a cluster version that is not [decided](Minor::is_decided).
     fn data_version(&self) -> Option<Minor> {
         self.data.version.filter(|it| *it >= BASE.minor)
     }

@@ -22,10 +22,14 @@ pub(crate) enum ReconcileError {
     /// A relayed call to a serving member was lost, so the observation is no evidence about that member.
     #[error("the operator cannot reach the members directly, and {0}")]
     Unobserved(String),
-    /// A disruption was decided while this pod was still ready.
-    #[error("pod {0} is being evicted or deleted")]
-    Evicted(String),
+    #[error(transparent)]
+    Evicted(#[from] PodEvicted),
 }
+
+/// A disruption was decided while this pod was still ready.
+#[derive(Debug, Error)]
+#[error("pod {0} is being evicted or deleted")]
+pub(crate) struct PodEvicted(pub(crate) String);
 
 impl From<StateError> for ReconcileError {
     fn from(error: StateError) -> Self {

@@ -10,7 +10,7 @@ use kube::runtime::events::EventType;
 use thiserror::Error;
 
 use super::apis::Apis;
-use super::error::ReconcileError;
+use super::error::{PodEvicted, ReconcileError};
 use super::observe::objects::ClusterObjects;
 use crate::object_key::ObjectKey;
 use crate::request::ApiError;
@@ -20,15 +20,15 @@ use crate::request::ApiError;
 pub(super) enum BlockError {
     #[error(transparent)]
     Api(#[from] ApiError),
-    #[error("pod {0} is being evicted or deleted")]
-    Evicted(String),
+    #[error(transparent)]
+    Evicted(#[from] PodEvicted),
 }
 
 impl From<BlockError> for ReconcileError {
     fn from(error: BlockError) -> Self {
         match error {
             BlockError::Api(error) => Self::Api(error),
-            BlockError::Evicted(pod) => Self::Evicted(pod),
+            BlockError::Evicted(error) => Self::Evicted(error),
         }
     }
 }
@@ -72,7 +72,7 @@ pub(super) async fn block_evictions(
 
     let current = apis.pods(&ObjectKey::of(&etcd.metadata)).await?;
     match evicted_pod(&observed.pods, &budget, &current, now()) {
-        Some(pod) => Err(BlockError::Evicted(pod.to_owned())),
+        Some(pod) => Err(PodEvicted(pod.to_owned()).into()),
         None => Ok(()),
     }
 }

@@ -34,7 +34,8 @@ use crate::object_key::ObjectKey;
 use crate::relay::{Channel, MemberClient, Relay, is_serving};
 
 /// A sidecar renews its Lease only while its member knows a leader. A member whose Lease is younger than this may
-/// be serving, whatever its pod's readiness.
+/// be serving, whatever its pod's readiness. A recovery waits this long after a quorum loss, so it is shorter than
+/// the age at which a Lease expires.
 const FRESH_LEASE: SignedDuration = SignedDuration::from_secs(30);
 
 /// A handle to an Etcd's members that keeps its connections between queries.

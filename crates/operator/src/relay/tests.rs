@@ -128,7 +128,7 @@ async fn a_lease_that_another_sidecar_renewed_is_not_written() {
 async fn a_sidecar_without_a_recent_heartbeat_is_not_connected() {
     let member = Member::new("relay-cut-off", RENEWED).await;
     let after =
-        |seconds| RENEWED.parse::<Timestamp>().unwrap() + SignedDuration::from_secs(seconds);
+        |seconds| RENEWED.parse::<Timestamp>().unwrap() + jiff::SignedDuration::from_secs(seconds);
     assert!(member.channel.is_connected(after(10)));
     assert!(!member.channel.is_connected(after(60)));
 }

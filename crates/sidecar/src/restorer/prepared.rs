@@ -8,7 +8,7 @@
 //! member's etcd next starts, or after [`LIFETIME`] if the task never stops the member.
 
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use druid_backup::restore::fork::{self, BuiltData, Fork, ForkLimits};
@@ -16,6 +16,7 @@ use druid_backup::restore::progress::{BesideEtcd, Observer, Progress};
 use druid_backup::restore::source::RestoreSource;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::point::Target;
+use druid_common::cancellation::CancellationToken;
 use druid_common::clock;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_store::location::Location;
@@ -57,12 +58,12 @@ impl Prepared {
 /// Aborts the build once its caller is gone.
 struct WhileAwaited<'a> {
     log: RestoreLog<'a>,
-    caller: Weak<()>,
+    cancellation: CancellationToken,
 }
 
 impl Observer for WhileAwaited<'_> {
     fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
-        if self.caller.strong_count() == 0 {
+        if self.cancellation.is_canceled() {
             return Err(io::Error::other("the preparation was canceled"));
         }
         self.log.observe(progress)
@@ -77,7 +78,7 @@ impl Restorer {
         listing: &Listing,
         member: RestoredMember,
         request: RestoreRequest,
-        caller: Weak<()>,
+        cancellation: CancellationToken,
     ) -> Result<(), RestorerError> {
         create_private_dir(&self.spool)?;
 
@@ -88,7 +89,7 @@ impl Restorer {
             &new_cluster_identity(&member)?,
             &self.fork(request, ForkLimits::default()),
             &self.dir,
-            &BesideEtcd(&WhileAwaited { log, caller }),
+            &BesideEtcd(&WhileAwaited { log, cancellation }),
         )?;
 
         let prepared = Prepared {

@@ -58,6 +58,12 @@ impl Minor {
         Self { major, minor }
     }
 
+    /// Returns whether a cluster version shows what the members run. A new cluster has the cluster version 3.0 until all
+    /// members have reported their versions.
+    pub fn is_decided(self) -> bool {
+        self != Self::new(3, 0)
+    }
+
     /// Returns the previous minor version, for example 3.4 for 3.5.
     #[must_use]
     pub const fn before(self) -> Self {

@@ -1,6 +1,6 @@
 //! `--deleted-since`: reads the objects that were deleted in a period, and reports what the backup cannot show.
 
-use druid_backup_core::changes::{Ancestry, Position};
+use druid_backup_core::changes::{Ancestry, Position, is_empty_period};
 use druid_backup_core::listing::Listing;
 use druid_backup_core::point::{Cause, Point, Target};
 use druid_backup_core::restorable::Refusal;
@@ -25,7 +25,12 @@ pub(super) fn read(
     filter: DeletionFilter<'_>,
     problems: &mut Problems,
 ) -> Result<Candidates, Error> {
-    if since > clock::now() || matches!(target, Target::Time(until) if since > until) {
+    let until = if let Target::Time(until) = target {
+        Some(until)
+    } else {
+        None
+    };
+    if is_empty_period(since, until, clock::now()) {
         return Err(Error::EmptyPeriod(since));
     }
 

@@ -1,6 +1,8 @@
 //! Recent Warning Events.
 
 use druid_api::Time;
+use druid_api::conditions::Truth;
+use druid_operator_core::pods::condition_if;
 use druid_operator_core::status::Lookup;
 use druid_upgrade::etcd::cluster::Answered;
 use jiff::{SignedDuration, Timestamp};
@@ -90,8 +92,7 @@ fn is_from_normal_start(event: &Event, seen_at: Timestamp, pods: &[Pod]) -> bool
 /// Returns when the pod became ready, if that was soon after its start and it has been ready since.
 fn end_of_normal_start(pod: &Pod) -> Option<Timestamp> {
     let status = pod.status.as_ref()?;
-    let mut conditions = status.conditions.iter().flatten();
-    let ready = conditions.find(|it| it.type_ == "Ready" && it.status == "True")?;
+    let ready = condition_if(pod, "Ready", Truth::True)?;
 
     let started_at = status.start_time.as_ref()?.0;
     let ready_at = ready.last_transition_time.as_ref()?.0;

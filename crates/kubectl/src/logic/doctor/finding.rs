@@ -841,3 +841,28 @@ pub(super) fn consequence(order: Order, by: &OrderingTask) -> &'static str {
         ) => "on a new volume, the member would bootstrap a separate cluster",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use druid_upgrade::etcd::version::Minor;
+    use druid_upgrade::problem::Diagnostic as _;
+
+    use super::*;
+
+    /// `Finding::code` spells these codes out, because the reference of codes is generated from its source.
+    #[test]
+    fn risk_has_the_same_code_as_a_finding_and_as_an_event() {
+        for risk in [
+            Risk::EndOfLife(Minor::new(3, 4)),
+            Risk::QuorumOnOneNode {
+                node: "a".to_owned(),
+                members: 2,
+                replicas: 3,
+            },
+            Risk::StoreWithoutProvider,
+            Risk::LocalStoreOnSeveralNodes,
+        ] {
+            assert_eq!(Finding::from(risk.clone()).code(), risk.code());
+        }
+    }
+}

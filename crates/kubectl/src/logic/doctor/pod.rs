@@ -1,5 +1,7 @@
 //! A short description of a pod's state.
 
+use druid_api::conditions::Truth;
+use druid_operator_core::pods::{condition_if, is_true};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,10 +25,10 @@ pub(super) fn state(pod: &Pod) -> PodState {
     if pod.metadata.deletion_timestamp.is_some() {
         return PodState::Other("being deleted".to_owned());
     }
-    if is_true(status, "Ready") {
+    if is_true(pod, "Ready") {
         return PodState::Ready;
     }
-    let words = unscheduled(status)
+    let words = unscheduled(pod)
         .or_else(|| {
             let init = status.init_container_statuses.iter().flatten();
             let mut all = init.chain(status.container_statuses.iter().flatten());
@@ -37,14 +39,8 @@ pub(super) fn state(pod: &Pod) -> PodState {
     PodState::Other(words)
 }
 
-fn is_true(status: &PodStatus, kind: &str) -> bool {
-    let mut conditions = status.conditions.iter().flatten();
-    conditions.any(|it| it.type_ == kind && it.status == "True")
-}
-
-fn unscheduled(status: &PodStatus) -> Option<String> {
-    let mut conditions = status.conditions.iter().flatten();
-    let condition = conditions.find(|it| it.type_ == "PodScheduled" && it.status == "False")?;
+fn unscheduled(pod: &Pod) -> Option<String> {
+    let condition = condition_if(pod, "PodScheduled", Truth::False)?;
     let message = condition.message.as_deref().unwrap_or_default();
     Some(format!("not scheduled: {message}"))
 }

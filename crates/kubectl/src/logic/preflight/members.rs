@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use druid_api::{Etcd, EtcdStatus};
+use druid_operator_core::pods::is_true;
 use druid_operator_core::status::Lookup;
 use druid_operator_core::upgrade_summary::StatusPhase;
 use druid_upgrade::etcd::version::Version;
@@ -180,9 +181,7 @@ fn state(pod: &Pod) -> PodState {
     if pod.metadata.deletion_timestamp.is_some() {
         return PodState::Leaving;
     }
-    let conditions = pod.status.as_ref().and_then(|it| it.conditions.as_ref());
-    let mut conditions = conditions.into_iter().flatten();
-    if conditions.any(|it| it.type_ == "Ready" && it.status == "True") {
+    if is_true(pod, "Ready") {
         PodState::Ready
     } else {
         PodState::NotReady

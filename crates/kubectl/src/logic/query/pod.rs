@@ -2,9 +2,10 @@
 
 use druid_api::{Etcd, names};
 use druid_common::exit::USAGE;
+use druid_operator_core::pods::{condition, is_true};
 use druid_operator_core::render::QUERY_CONTAINER;
 use druid_util::quantity;
-use k8s_openapi::api::core::v1::{ContainerState, Pod, PodCondition, ResourceRequirements};
+use k8s_openapi::api::core::v1::{ContainerState, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube_core::ResourceExt as _;
 
@@ -77,7 +78,7 @@ pub(crate) fn local_store_node(etcd: &Etcd, pods: &[Pod]) -> Option<String> {
 
 /// Also requires injected containers, because the store is unreachable until the proxy of a service mesh is ready.
 pub(crate) fn is_started(pod: &Pod) -> bool {
-    condition(pod, "ContainersReady").is_some_and(|ready| ready.status == "True")
+    is_true(pod, "ContainersReady")
 }
 
 /// Returns why the pod has no node. That is no failure yet, because an autoscaler may add one.
@@ -151,11 +152,6 @@ pub(crate) fn exit_code(outcome: Outcome, pod: &Pod) -> Result<u8, QueryProblem>
         Outcome::ConfigMissing => Err(QueryProblem::ProviderSecretMissing),
         Outcome::Failed(cause) => Err(QueryProblem::Interrupted(cause)),
     }
-}
-
-fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
-    let conditions = pod.status.as_ref()?.conditions.as_ref()?;
-    conditions.iter().find(|condition| condition.type_ == kind)
 }
 
 fn image(pod: &Pod) -> String {

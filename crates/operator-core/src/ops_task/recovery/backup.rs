@@ -3,6 +3,7 @@
 use druid_api::TaskResult;
 use druid_backup_core::point::Point;
 use druid_sidecar_core::recovery::test_restore::BackupDefect;
+use druid_upgrade::etcd::version::Minor;
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -12,9 +13,6 @@ use super::{
 };
 use crate::ops_task::answer::{NotRestorable, restorable};
 use crate::released_messages;
-
-/// A new cluster briefly has this cluster version, so its first snapshot may not show which etcd has written it.
-const UNDECIDED_CLUSTER_VERSION: &str = "3.0";
 
 /// The verification state of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +75,7 @@ impl Backup {
                     cluster: body["cluster"].as_str().map(str::to_owned),
                     version: body["etcdVersion"]
                         .as_str()
-                        .filter(|version| *version != UNDECIDED_CLUSTER_VERSION)
+                        .filter(|version| version.parse().is_ok_and(Minor::is_decided))
                         .map(str::to_owned),
                 };
             }

@@ -28,7 +28,7 @@ use crate::etcds::act::scale_in::{
 use crate::etcds::apis::Apis;
 use crate::etcds::cache::{ReadCache, StepCaches};
 use crate::etcds::desired::DesiredEtcd;
-use crate::etcds::error::ReconcileError;
+use crate::etcds::error::{PodEvicted, ReconcileError};
 use crate::etcds::members::clients::MemberClients;
 use crate::etcds::observe::engine_inputs::{deep_reads, observation, observe_snapshot};
 use crate::etcds::observe::observer::Observer;
@@ -115,7 +115,7 @@ pub(crate) async fn advance_scale_in(
                     let after = disrupt(context, &view, step, &clients, &grant, exit).await?;
                     return Ok((result, after));
                 }
-                Err(ReconcileError::Evicted(pod)) => ScaleInBlocker::Eviction(pod),
+                Err(ReconcileError::Evicted(PodEvicted(pod))) => ScaleInBlocker::Eviction(pod),
                 Err(error) => return Err(error),
             }
         }
