@@ -47,6 +47,7 @@ pub(crate) async fn desired_min_available(
     view: &EtcdView<'_>,
     spec: &Spec,
 ) -> Result<i32, ApiError> {
+    // The scale-in step may have marked or deleted Leases since the observation.
     let leases = match scaling_reason(view.etcd) {
         Some(_) => Some(apis.leases(view.key).await?),
         None => None,

@@ -164,10 +164,10 @@ pub(crate) async fn delete_stale_leases(apis: &Apis, view: &EtcdView<'_>) -> Res
             identity.delta_snapshot_lease(),
         ])
         .collect();
-    for lease in apis.leases(view.key).await? {
+    for lease in &view.observed.objects.leases {
         if !wanted.contains(&lease.name_any()) && check_ownership(&lease.metadata, identity).is_ok()
         {
-            apis.delete(&lease).await?;
+            apis.delete(lease).await?;
         }
     }
     Ok(())

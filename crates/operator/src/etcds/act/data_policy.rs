@@ -21,8 +21,8 @@ pub(crate) async fn protect_data_before_sync(
         None => view.stateful_set().is_some(),
     };
     if may_be_disposable && decide(apis, view, &[]).await?.policy == DataPolicy::Protected {
-        let leases = apis.leases(view.key).await?;
-        return publish_data_policy(apis, view, &leases).await.map(Some);
+        let leases = &view.observed.objects.leases;
+        return publish_data_policy(apis, view, leases).await.map(Some);
     }
     Ok(None)
 }

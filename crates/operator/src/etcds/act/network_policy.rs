@@ -28,6 +28,7 @@ pub(crate) async fn desired_policy(
     }
 
     let policy = if view.role().is_shared() {
+        // The join step may have deleted the Leases of an earlier move since the observation.
         let leases = apis.leases(view.key).await?;
         let target = Marks::of(spec, &leases).target();
         let mut policy = network_policy(spec, allowed, target.as_ref());

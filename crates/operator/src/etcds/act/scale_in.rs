@@ -179,7 +179,8 @@ async fn mark(
         .await
 }
 
-/// Returns the member Leases by ordinal.
+/// Lists the member Leases again, by ordinal. A mark requires the current resource version, which each heartbeat changes,
+/// and earlier actions of this reconcile may have written marks.
 pub(crate) async fn member_leases(
     apis: &Apis,
     view: &EtcdView<'_>,

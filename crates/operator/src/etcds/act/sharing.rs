@@ -95,6 +95,7 @@ pub(crate) async fn announce(
     source: &Etcd,
     source_spec: &Spec,
 ) -> Result<bool, ApiError> {
+    // The observation has only the target's Leases.
     let key = ObjectKey::of(&source.metadata);
     let leases = apis.leases(&key).await?;
     let Some(patches) = Marks::of(source_spec, &leases).announcement(target) else {
@@ -110,10 +111,10 @@ pub(crate) async fn announce(
 }
 
 /// Deletes the Leases that a retired Etcd of the same name has left behind, so that a cluster can move back.
-pub(crate) async fn delete_retired_leases(apis: &Apis, etcd: &ObjectKey) -> Result<(), ApiError> {
-    for lease in apis.leases(etcd).await? {
+pub(crate) async fn delete_retired_leases(apis: &Apis, leases: &[Lease]) -> Result<(), ApiError> {
+    for lease in leases {
         if marks::is_retired(&lease.metadata) {
-            apis.delete(&lease).await?;
+            apis.delete(lease).await?;
         }
     }
     Ok(())

@@ -116,7 +116,10 @@ pub(crate) async fn delete_leftover_claims(
     if view.pods().all(is_scheduled) {
         return Ok(None);
     }
-    let (pods, leases) = (&objects.pods, &apis.leases(view.key).await?);
+
+    // A member can join after the observation. Only Leases that are newer than the member list show that.
+    let leases = &apis.leases(view.key).await?;
+    let pods = &objects.pods;
     let placement = Placement { spec, pods, leases };
     for ordinal in 0..spec.replicas {
         let pod = placement.pending_new_pod(ordinal, listed, now());

@@ -40,6 +40,9 @@ pub(crate) struct ClusterObjects {
     pub(crate) has_orphans: bool,
     /// The ready addresses of the client Service. `None` if they are not available: pod readiness then decides alone.
     ready_addresses: Option<Vec<String>>,
+    /// The Leases are older than the members' answers in the same observation. A step lists them again only after a
+    /// write, or if its decision needs the opposite order.
+    pub(crate) leases: Vec<Lease>,
     link_probes: LinkProbes,
 }
 
@@ -49,11 +52,11 @@ pub(crate) async fn cluster_objects(
     spec: &Spec,
 ) -> Result<ClusterObjects, ApiError> {
     let service = spec.identity.client_service();
-    let (set, pods, ready_addresses, link_probes) = tokio::try_join!(
+    let (set, pods, ready_addresses, leases) = tokio::try_join!(
         apis.stateful_set(key),
         apis.pods(key),
         apis.ready_addresses(&key.namespace, &service),
-        read_link_probes(apis, key, spec),
+        apis.leases(key),
     )?;
     let set = set.filter(|it| check_ownership(&it.metadata, &spec.identity).is_ok());
     let uid = set
@@ -64,24 +67,20 @@ pub(crate) async fn cluster_objects(
         .into_iter()
         .partition(|it| it.owner_references().iter().any(|it| it.uid == uid));
     let is_orphan = |it: &Pod| revision(it).is_some() && it.metadata.deletion_timestamp.is_none();
+
+    let link_probes = if spec.replicas < 2 {
+        LinkProbes::default()
+    } else {
+        link_probes(&leases)
+    };
     Ok(ClusterObjects {
         set,
         pods: pods.into_iter().map(|it| (it.name_any(), it)).collect(),
         has_orphans: others.iter().any(is_orphan),
         ready_addresses,
+        leases,
         link_probes,
     })
-}
-
-async fn read_link_probes(
-    apis: &Apis,
-    key: &ObjectKey,
-    spec: &Spec,
-) -> Result<LinkProbes, ApiError> {
-    if spec.replicas < 2 {
-        return Ok(LinkProbes::default());
-    }
-    Ok(link_probes(&apis.leases(key).await?))
 }
 
 /// Returns the StatefulSet revision of a pod.

@@ -96,7 +96,7 @@ pub(super) async fn prepare_join(
     }
 
     writer.stage(StateChange::Revisions(revisions));
-    delete_retired_leases(apis, writer.key()).await?;
+    delete_retired_leases(apis, &observer.latest().objects.leases).await?;
     // The condition must exist before any pod does, because it prevents removing the source from the spec.
     writer.write_status(desired, observer, progress).await?;
     Ok(None)
