@@ -25,10 +25,10 @@ use super::plan::progress::Progress;
 use super::report::requeue::Requeue;
 use super::state::StateStore;
 use super::steps::bootstrap::advance_bootstrap;
-use super::steps::finish::{finish, finish_early};
+use super::steps::finish::FinishStep;
 use super::steps::planning::{Planned, observe_and_plan};
-use super::steps::scale_in::{AfterScaleIn, advance_scale_in, switch_to_reduced_spec};
-use super::steps::secrets::resolve_secrets;
+use super::steps::scale_in::{AfterScaleIn, MemberRemovalStep, switch_to_reduced_spec};
+use super::steps::secrets::SecretsStep;
 use super::steps::sync::{SyncStep, record_before_sync};
 use super::steps::update::UpdateStep;
 use super::writer::StateChange;
@@ -177,8 +177,8 @@ async fn run_steps(
         writer.stage(StateChange::DataPolicy(policy));
     }
 
-    let (scale_in, after) =
-        advance_scale_in(context, &desired, observer, &mut writer, caches, progress).await?;
+    let step = MemberRemovalStep::new(context, &desired, progress);
+    let (scale_in, after) = step.run(observer, &mut writer, caches).await?;
     progress.scale_in = &scale_in;
     let desired = match after {
         AfterScaleIn::Continue => desired,
@@ -186,15 +186,16 @@ async fn run_steps(
             switch_to_reduced_spec(desired, observer, &mut writer).await?
         }
         AfterScaleIn::Requeue(pace) => {
-            finish_early(apis, &desired, observer, writer, progress).await?;
+            let step = FinishStep::new(context, &desired, progress);
+            step.run_early(observer, writer).await?;
             let delay = pace.after().unwrap_or_default();
             return Ok(Requeue::after(delay.unsigned_abs()));
         }
     };
 
     record_before_sync(&desired, observer, &mut writer, progress).await?;
-    let (desired, secrets) =
-        resolve_secrets(apis, desired, observer, &mut writer, progress).await?;
+    let step = SecretsStep::new(apis, desired, progress);
+    let (desired, secrets) = step.run(observer, &mut writer).await?;
     progress.secrets = &secrets;
 
     let step = SyncStep {
@@ -212,15 +213,12 @@ async fn run_steps(
     }
     progress.sync = &sync;
 
-    let step = UpdateStep {
-        context,
-        desired: &desired,
-        earlier: progress,
-    };
+    let step = UpdateStep::new(context, &desired, progress);
     let update = step.run(observer, &mut writer, &mut caches.update).await?;
     progress.update = &update;
 
-    finish(context, &desired, observer, writer, caches, progress).await
+    let step = FinishStep::new(context, &desired, progress);
+    step.run(observer, writer, caches).await
 }
 
 enum Loaded {

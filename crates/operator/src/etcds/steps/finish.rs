@@ -31,91 +31,118 @@ use crate::etcds::report::outcome::outcome;
 use crate::etcds::report::requeue::{Requeue, requeue};
 use crate::etcds::writer::{StateChange, StateWriter};
 
-/// Ends a reconcile in which a scale-in has excluded all other steps.
-pub(crate) async fn finish_early(
-    apis: &Apis,
-    desired: &DesiredEtcd,
-    observer: &Observer<'_>,
-    mut writer: StateWriter<'_>,
-    progress: Progress<'_>,
-) -> Result<(), ReconcileError> {
-    let grants = settled_grants(&writer.view(desired, observer), progress);
-    writer.stage(StateChange::Grants(grants));
-
-    let leases = apis.leases(writer.key()).await?;
-    writer
-        .report_status(desired, observer, progress, leases)
-        .await?;
-    Ok(())
+#[derive(Clone, Copy)]
+pub(crate) struct FinishStep<'a> {
+    context: &'a Context,
+    desired: &'a DesiredEtcd,
+    earlier: Progress<'a>,
 }
 
-pub(crate) async fn finish(
-    context: &Context,
-    desired: &DesiredEtcd,
-    observer: &Observer<'_>,
-    mut writer: StateWriter<'_>,
-    caches: &mut StepCaches,
-    earlier: Progress<'_>,
-) -> Result<Requeue, ReconcileError> {
-    let apis = &context.apis;
-    let mut progress = Progress {
-        conflict: None,
-        ..earlier
-    };
-    let grants = settled_grants(&writer.view(desired, observer), progress);
-    writer.stage(StateChange::Grants(grants));
-
-    // These actions need Leases that are newer than the member list.
-    let mut leases = apis.leases(writer.key()).await?;
-    let view = writer.view(desired, observer);
-    fence_replaced_members(apis, &view, &leases).await?;
-    remove_followed_joins(apis, &view, &leases).await?;
-    settle_budget(apis, &view, &writer, &leases, progress.secrets).await?;
-    let data_policy = publish_data_policy(apis, &view, &leases).await?;
-    let sharing = assess_sharing(apis, &view, &leases).await?;
-    let has_role_changed = sharing.iter().any(|sharing| sharing.role != view.role());
-    writer.stage(StateChange::DataPolicy(data_policy));
-    progress.sharing = sharing.as_ref();
-
-    // All earlier steps depend on the role in a move.
-    if has_role_changed {
-        writer.write_status(desired, observer, progress).await?;
-        return Ok(Requeue::after(Duration::ZERO));
+impl<'a> FinishStep<'a> {
+    pub(crate) fn new(
+        context: &'a Context,
+        desired: &'a DesiredEtcd,
+        earlier: Progress<'a>,
+    ) -> Self {
+        Self {
+            context,
+            desired,
+            earlier,
+        }
     }
 
-    let view = writer.view(desired, observer);
-    let update = progress.update.step.as_ref();
-    let maintained = maintain(apis, &view, &mut leases, update).await;
-    let tested = test_restores(context, &view, &leases, update).await;
-    let risks = warn_about_risks(context, &view).await;
-    writer.stage(StateChange::Maintenance(maintained.history));
-    writer.stage(StateChange::RestoreTests(tested.history));
-    writer.stage(StateChange::ReportedRisks(risks));
-    let maintenance = MaintenanceResult {
-        assessment: maintained.assessment,
-        restore_tests: tested.report,
-        spec_errors: maintained
-            .spec_error
-            .into_iter()
-            .chain(tested.spec_error)
-            .collect(),
-    };
-    progress.maintenance = &maintenance;
+    /// Ends a reconcile in which a scale-in has excluded all other steps.
+    pub(crate) async fn run_early(
+        self,
+        observer: &Observer<'_>,
+        mut writer: StateWriter<'_>,
+    ) -> Result<(), ReconcileError> {
+        let Self {
+            context,
+            desired,
+            earlier: progress,
+        } = self;
+        let grants = settled_grants(&writer.view(desired, observer), progress);
+        writer.stage(StateChange::Grants(grants));
 
-    let reported = writer
-        .report_status(desired, observer, progress, leases)
-        .await?;
-    if acknowledge_request(desired, observer, &mut writer, progress).await? {
-        caches.sync.rewritten = None;
+        let leases = context.apis.leases(writer.key()).await?;
+        writer
+            .report_status(desired, observer, progress, leases)
+            .await?;
+        Ok(())
     }
 
-    let view = writer.view(desired, observer);
-    caches.strategy_deadline =
-        current_revision::start(apis, &view, &outcome(&view, progress)).await?;
-    if caches.strategy_deadline.is_some() {
-        return Ok(Requeue::after(current_revision::POLL_INTERVAL));
+    pub(crate) async fn run(
+        self,
+        observer: &Observer<'_>,
+        mut writer: StateWriter<'_>,
+        caches: &mut StepCaches,
+    ) -> Result<Requeue, ReconcileError> {
+        let Self {
+            context,
+            desired,
+            earlier,
+        } = self;
+        let apis = &context.apis;
+        let mut progress = Progress {
+            conflict: None,
+            ..earlier
+        };
+        let grants = settled_grants(&writer.view(desired, observer), progress);
+        writer.stage(StateChange::Grants(grants));
+
+        // These actions need Leases that are newer than the member list.
+        let mut leases = apis.leases(writer.key()).await?;
+        let view = writer.view(desired, observer);
+        fence_replaced_members(apis, &view, &leases).await?;
+        remove_followed_joins(apis, &view, &leases).await?;
+        settle_budget(apis, &view, &writer, &leases, progress.secrets).await?;
+        let data_policy = publish_data_policy(apis, &view, &leases).await?;
+        let sharing = assess_sharing(apis, &view, &leases).await?;
+        let has_role_changed = sharing.iter().any(|sharing| sharing.role != view.role());
+        writer.stage(StateChange::DataPolicy(data_policy));
+        progress.sharing = sharing.as_ref();
+
+        // All earlier steps depend on the role in a move.
+        if has_role_changed {
+            writer.write_status(desired, observer, progress).await?;
+            return Ok(Requeue::after(Duration::ZERO));
+        }
+
+        let view = writer.view(desired, observer);
+        let update = progress.update.step.as_ref();
+        let maintained = maintain(apis, &view, &mut leases, update).await;
+        let tested = test_restores(context, &view, &leases, update).await;
+        let risks = warn_about_risks(context, &view).await;
+        writer.stage(StateChange::Maintenance(maintained.history));
+        writer.stage(StateChange::RestoreTests(tested.history));
+        writer.stage(StateChange::ReportedRisks(risks));
+        let maintenance = MaintenanceResult {
+            assessment: maintained.assessment,
+            restore_tests: tested.report,
+            spec_errors: maintained
+                .spec_error
+                .into_iter()
+                .chain(tested.spec_error)
+                .collect(),
+        };
+        progress.maintenance = &maintenance;
+
+        let reported = writer
+            .report_status(desired, observer, progress, leases)
+            .await?;
+        if acknowledge_request(desired, observer, &mut writer, progress).await? {
+            caches.sync.rewritten = None;
+        }
+
+        let view = writer.view(desired, observer);
+        caches.strategy_deadline =
+            current_revision::start(apis, &view, &outcome(&view, progress)).await?;
+        if caches.strategy_deadline.is_some() {
+            return Ok(Requeue::after(current_revision::POLL_INTERVAL));
+        }
+        Ok(requeue(&view, progress, reported, writer.lease_clocks()))
     }
-    Ok(requeue(&view, progress, reported, writer.lease_clocks()))
 }
 
 /// Keeps evictions blocked for as long as there is a blocker, and then restores the usual budget. This also runs

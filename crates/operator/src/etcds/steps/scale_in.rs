@@ -55,29 +55,54 @@ pub(crate) enum AfterScaleIn {
     Requeue(Pace),
 }
 
-/// Takes one step of a scale-in.
-pub(crate) async fn advance_scale_in(
-    context: &Context,
-    desired: &DesiredEtcd,
-    observer: &mut Observer<'_>,
-    writer: &mut StateWriter<'_>,
-    caches: &mut StepCaches,
-    earlier: Progress<'_>,
-) -> Result<(ScaleInResult, AfterScaleIn), ReconcileError> {
-    let apis = &context.apis;
-    let mut result = ScaleInResult::default();
+#[derive(Clone, Copy)]
+pub(crate) struct MemberRemovalStep<'a> {
+    context: &'a Context,
+    desired: &'a DesiredEtcd,
+    earlier: Progress<'a>,
+}
 
-    let view = writer.view(desired, observer);
-    let Some(mut scale_in) = requested_scale_in(&view, writer.has_leaving_members()) else {
-        caches.service_exit = None;
-        return Ok((result, AfterScaleIn::Continue));
-    };
-    result.status = Some(scale_in.clone());
+impl<'a> MemberRemovalStep<'a> {
+    pub(crate) fn new(
+        context: &'a Context,
+        desired: &'a DesiredEtcd,
+        earlier: Progress<'a>,
+    ) -> Self {
+        Self {
+            context,
+            desired,
+            earlier,
+        }
+    }
 
-    let verdict = request_grant(apis, &view, &mut result.verdicts).await?;
-    let reads = &mut caches.update.reads;
-    let (step, clients) =
-        match observe_and_decide(context, desired, observer, writer, reads, &verdict).await {
+    /// Takes one step of a scale-in.
+    pub(crate) async fn run(
+        self,
+        observer: &mut Observer<'_>,
+        writer: &mut StateWriter<'_>,
+        caches: &mut StepCaches,
+    ) -> Result<(ScaleInResult, AfterScaleIn), ReconcileError> {
+        let Self {
+            context,
+            desired,
+            earlier,
+        } = self;
+        let apis = &context.apis;
+        let mut result = ScaleInResult::default();
+
+        let view = writer.view(desired, observer);
+        let Some(mut scale_in) = requested_scale_in(&view, writer.has_leaving_members()) else {
+            caches.service_exit = None;
+            return Ok((result, AfterScaleIn::Continue));
+        };
+        result.status = Some(scale_in.clone());
+
+        let verdict = request_grant(apis, &view, &mut result.verdicts).await?;
+        let reads = &mut caches.update.reads;
+        let (step, clients) = match self
+            .observe_and_decide(observer, writer, reads, &verdict)
+            .await
+        {
             Err(error @ ReconcileError::Unobserved(_)) => {
                 let unknown = ScaleInBlocker::MembersUnknown(error.to_string());
                 (ScaleInStep::Wait(unknown), Vec::new())
@@ -85,45 +110,117 @@ pub(crate) async fn advance_scale_in(
             decided => decided?,
         };
 
-    let view = writer.view(desired, observer);
-    let blocker = match step {
-        ScaleInStep::Done => return Ok(finish(apis, &view, result).await?),
-        ScaleInStep::Wait(blocker) => blocker,
-        ScaleInStep::TakeSnapshot => {
-            let name = snapshot_name(&view);
-            let task = snapshot_task(&desired.spec.identity, &name, view.snapshot_timeout());
-            apis.create_task(&task).await?;
-            ScaleInBlocker::SnapshotTaking(name)
-        }
-        ScaleInStep::Compare | ScaleInStep::MoveLeader { .. } | ScaleInStep::Remove(_) => {
-            // The condition makes the API server reject a scale-out. It is written first, and the next reconcile
-            // decides again.
-            if scaling_reason(view.etcd) != Some(scale_in.reason()) {
-                writer
-                    .write_status(desired, observer, earlier.with_scale_in(&result))
-                    .await?;
-                return Ok((result, AfterScaleIn::Requeue(Pace::Soon)));
+        let view = writer.view(desired, observer);
+        let blocker = match step {
+            ScaleInStep::Done => return Ok(finish(apis, &view, result).await?),
+            ScaleInStep::Wait(blocker) => blocker,
+            ScaleInStep::TakeSnapshot => {
+                let name = snapshot_name(&view);
+                let task = snapshot_task(&desired.spec.identity, &name, view.snapshot_timeout());
+                apis.create_task(&task).await?;
+                ScaleInBlocker::SnapshotTaking(name)
             }
-            let Ok(grant) = &verdict else {
-                return Ok((result, AfterScaleIn::Continue));
-            };
-
-            match writer.begin_disruption(observer, grant).await {
-                Ok(grant) => {
-                    let view = writer.view(desired, observer);
-                    let exit = &mut caches.service_exit;
-                    let after = disrupt(context, &view, step, &clients, &grant, exit).await?;
-                    return Ok((result, after));
+            ScaleInStep::Compare | ScaleInStep::MoveLeader { .. } | ScaleInStep::Remove(_) => {
+                // The condition makes the API server reject a scale-out. It is written first, and the next reconcile
+                // decides again.
+                if scaling_reason(view.etcd) != Some(scale_in.reason()) {
+                    writer
+                        .write_status(desired, observer, earlier.with_scale_in(&result))
+                        .await?;
+                    return Ok((result, AfterScaleIn::Requeue(Pace::Soon)));
                 }
-                Err(ReconcileError::Evicted(PodEvicted(pod))) => ScaleInBlocker::Eviction(pod),
-                Err(error) => return Err(error),
-            }
-        }
-    };
+                let Ok(grant) = &verdict else {
+                    return Ok((result, AfterScaleIn::Continue));
+                };
 
-    scale_in.waits = Some(blocker);
-    result.status = Some(scale_in);
-    Ok((result, AfterScaleIn::Continue))
+                match writer.begin_disruption(observer, grant).await {
+                    Ok(grant) => {
+                        let view = writer.view(desired, observer);
+                        let exit = &mut caches.service_exit;
+                        let after = disrupt(context, &view, step, &clients, &grant, exit).await?;
+                        return Ok((result, after));
+                    }
+                    Err(ReconcileError::Evicted(PodEvicted(pod))) => ScaleInBlocker::Eviction(pod),
+                    Err(error) => return Err(error),
+                }
+            }
+        };
+
+        scale_in.waits = Some(blocker);
+        result.status = Some(scale_in);
+        Ok((result, AfterScaleIn::Continue))
+    }
+
+    /// Returns the next step, and the clients. The healthy members that stay come first.
+    async fn observe_and_decide(
+        self,
+        observer: &mut Observer<'_>,
+        writer: &mut StateWriter<'_>,
+        reads: &mut ReadCache,
+        verdict: &Result<Grant, Claim>,
+    ) -> Result<(ScaleInStep, MemberClients), ReconcileError> {
+        let Self {
+            context, desired, ..
+        } = self;
+        let apis = &context.apis;
+        observer.observe_for_decision(&desired.spec).await?;
+        writer.stage_update_revision(desired, observer);
+
+        let view = writer.view(desired, observer);
+        let snapshot =
+            observe_snapshot(apis, &desired.spec.identity, reads, &snapshot_name(&view)).await?;
+        let own_members = observation(apis, &view, &snapshot).await?;
+        let (seen, mut clients) = observer
+            .observe_with_source(&desired.spec, own_members)
+            .await;
+
+        let view = writer.view(desired, observer);
+        let seen = with_unstarted_members_named(&view, seen);
+        let members = partition_members(&view);
+        clients
+            .sort_by_key(|(name, _)| (!members.stay.contains(name), seen.problem(name).is_some()));
+
+        let required_health = if ends_move(&view) {
+            RequiredHealth::Majority
+        } else {
+            let leases = apis.leases(view.key).await?;
+            placement(&view, &leases).required_health(desired.final_spec().replicas)
+        };
+        let next_step = |seen: &Observation| {
+            decide(&ScaleInInputs {
+                observed: seen,
+                stay: &members.stay,
+                leave: &members.leave,
+                suspended: desired.final_spec().suspended,
+                blocker: verdict.as_ref().err(),
+                requires_snapshot: requires_snapshot(&view),
+                required_health,
+            })
+        };
+        let step = next_step(&seen);
+        let (ScaleInStep::Compare, Ok(grant)) = (&step, verdict) else {
+            return Ok((step, clients));
+        };
+
+        // The members' data is read only after all other checks have passed.
+        clients.retain(|(name, _)| is_listed(&seen, name));
+        let survey = Survey {
+            has_certificate_failure: false,
+            etcd: seen.etcd.clone(),
+            listed: Vec::new(),
+        };
+        let deep_reads = deep_reads(
+            context,
+            &view,
+            &mut reads.checks,
+            &Needs::Data,
+            &clients,
+            &survey,
+            grant,
+        )
+        .await;
+        Ok((next_step(&Observation { deep_reads, ..seen }), clients))
+    }
 }
 
 /// Returns the grant, or the claim that the scale-in waits for.
@@ -142,74 +239,6 @@ async fn request_grant(
         &view.state.grants,
         claims,
     ))
-}
-
-/// Returns the next step, and the clients. The healthy members that stay come first.
-async fn observe_and_decide(
-    context: &Context,
-    desired: &DesiredEtcd,
-    observer: &mut Observer<'_>,
-    writer: &mut StateWriter<'_>,
-    reads: &mut ReadCache,
-    verdict: &Result<Grant, Claim>,
-) -> Result<(ScaleInStep, MemberClients), ReconcileError> {
-    let apis = &context.apis;
-    observer.observe_for_decision(&desired.spec).await?;
-    writer.stage_update_revision(desired, observer);
-
-    let view = writer.view(desired, observer);
-    let snapshot =
-        observe_snapshot(apis, &desired.spec.identity, reads, &snapshot_name(&view)).await?;
-    let own_members = observation(apis, &view, &snapshot).await?;
-    let (seen, mut clients) = observer
-        .observe_with_source(&desired.spec, own_members)
-        .await;
-
-    let view = writer.view(desired, observer);
-    let seen = with_unstarted_members_named(&view, seen);
-    let members = partition_members(&view);
-    clients.sort_by_key(|(name, _)| (!members.stay.contains(name), seen.problem(name).is_some()));
-
-    let required_health = if ends_move(&view) {
-        RequiredHealth::Majority
-    } else {
-        let leases = apis.leases(view.key).await?;
-        placement(&view, &leases).required_health(desired.final_spec().replicas)
-    };
-    let next_step = |seen: &Observation| {
-        decide(&ScaleInInputs {
-            observed: seen,
-            stay: &members.stay,
-            leave: &members.leave,
-            suspended: desired.final_spec().suspended,
-            blocker: verdict.as_ref().err(),
-            requires_snapshot: requires_snapshot(&view),
-            required_health,
-        })
-    };
-    let step = next_step(&seen);
-    let (ScaleInStep::Compare, Ok(grant)) = (&step, verdict) else {
-        return Ok((step, clients));
-    };
-
-    // The members' data is read only after all other checks have passed.
-    clients.retain(|(name, _)| is_listed(&seen, name));
-    let survey = Survey {
-        has_certificate_failure: false,
-        etcd: seen.etcd.clone(),
-        listed: Vec::new(),
-    };
-    let deep_reads = deep_reads(
-        context,
-        &view,
-        &mut reads.checks,
-        &Needs::Data,
-        &clients,
-        &survey,
-        grant,
-    )
-    .await;
-    Ok((next_step(&Observation { deep_reads, ..seen }), clients))
 }
 
 async fn disrupt(

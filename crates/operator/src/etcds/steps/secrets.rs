@@ -22,37 +22,56 @@ use crate::etcds::writer::{StateChange, StateWriter};
 use crate::request::ApiError;
 use crate::tls::secrets::SecretsError;
 
-/// Returns the desired state from which the objects can be rendered.
-pub(crate) async fn resolve_secrets(
-    apis: &Apis,
+pub(crate) struct SecretsStep<'a> {
+    apis: &'a Apis,
     desired: Box<DesiredEtcd>,
-    observer: &mut Observer<'_>,
-    writer: &mut StateWriter<'_>,
-    earlier: Progress<'_>,
-) -> Result<(Box<DesiredEtcd>, SecretsResult), ApiError> {
-    if !desired.is_applicable() {
-        let result = inspect_secrets(apis, &writer.view(&desired, observer)).await?;
-        return Ok((desired, result));
-    }
-    let mut desired = with_next_peer_stage(apis, desired, observer, writer).await?;
+    earlier: Progress<'a>,
+}
 
-    let view = writer.view(&desired, observer);
-    let (secrets, mut result) = read_secrets(apis, &view, earlier).await?;
-
-    let mut tls = view.state.tls.clone();
-    if !earlier.is_blocked() && result.failures.is_empty() {
-        match with_current_bundles(&view, &secrets) {
-            Ok(updated) => tls = updated,
-            Err(error) => result.failures.push(refusal(view.key, error)),
+impl<'a> SecretsStep<'a> {
+    pub(crate) fn new(apis: &'a Apis, desired: Box<DesiredEtcd>, earlier: Progress<'a>) -> Self {
+        Self {
+            apis,
+            desired,
+            earlier,
         }
     }
 
-    desired.host_paths = host_paths(&view, &secrets);
-    if let Ok(pods) = &mut desired.spec.pods {
-        pods.annotations.extend(tls.annotations().clone());
+    /// Returns the desired state from which the objects can be rendered.
+    pub(crate) async fn run(
+        self,
+        observer: &mut Observer<'_>,
+        writer: &mut StateWriter<'_>,
+    ) -> Result<(Box<DesiredEtcd>, SecretsResult), ApiError> {
+        let Self {
+            apis,
+            desired,
+            earlier,
+        } = self;
+        if !desired.is_applicable() {
+            let result = inspect_secrets(apis, &writer.view(&desired, observer)).await?;
+            return Ok((desired, result));
+        }
+        let mut desired = with_next_peer_stage(apis, desired, observer, writer).await?;
+
+        let view = writer.view(&desired, observer);
+        let (secrets, mut result) = read_secrets(apis, &view, earlier).await?;
+
+        let mut tls = view.state.tls.clone();
+        if !earlier.is_blocked() && result.failures.is_empty() {
+            match with_current_bundles(&view, &secrets) {
+                Ok(updated) => tls = updated,
+                Err(error) => result.failures.push(refusal(view.key, error)),
+            }
+        }
+
+        desired.host_paths = host_paths(&view, &secrets);
+        if let Ok(pods) = &mut desired.spec.pods {
+            pods.annotations.extend(tls.annotations().clone());
+        }
+        writer.stage(StateChange::Tls(tls));
+        Ok((desired, result))
     }
-    writer.stage(StateChange::Tls(tls));
-    Ok((desired, result))
 }
 
 /// Checks the Secrets of a suspended Etcd, whose members can still be evicted.

@@ -31,9 +31,9 @@ use readiness::update_on_readiness;
 
 #[derive(Clone, Copy)]
 pub(crate) struct UpdateStep<'a> {
-    pub(crate) context: &'a Context,
-    pub(crate) desired: &'a DesiredEtcd,
-    pub(crate) earlier: Progress<'a>,
+    context: &'a Context,
+    desired: &'a DesiredEtcd,
+    earlier: Progress<'a>,
 }
 
 /// Whether the engine runs in this reconcile.
@@ -43,7 +43,19 @@ enum EngineStart {
     NotNeeded,
 }
 
-impl UpdateStep<'_> {
+impl<'a> UpdateStep<'a> {
+    pub(crate) fn new(
+        context: &'a Context,
+        desired: &'a DesiredEtcd,
+        earlier: Progress<'a>,
+    ) -> Self {
+        Self {
+            context,
+            desired,
+            earlier,
+        }
+    }
+
     /// Advances the rolling update, if there is anything to do.
     pub(crate) async fn run<'r>(
         self,
