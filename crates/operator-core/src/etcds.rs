@@ -58,7 +58,7 @@ pub use processes::{
     ContainerFailure, Process, container_failure, endpoint, etcd_restarts, incarnation,
     manually_changed_template, process, stranded,
 };
-pub use pvcs::{Growth, LeftoverClaim, claim_warning, growth, is_bound, unscheduled_claims};
+pub use pvcs::{Growth, LeftoverPvc, growth, is_bound, pvc_warning, unscheduled_pvcs};
 pub use readiness_update::{LeaseAges, MemberObjects, ReadinessStep, readiness_step};
 pub use releases::tagged_version;
 pub use releases::{Releases, UnknownRelease, template_image};

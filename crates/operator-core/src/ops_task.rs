@@ -69,7 +69,7 @@ pub(crate) use recovery::model::two_etcds::recovery_seed;
 
 use crate::arbiter::{Activity, Arbiter, Claim, Grant, Grants};
 pub use recovery::{
-    Backup, ClaimRemoval, Deletion, EtcdMembers, Joined, MemberResources, Phase, QuorumProbe,
+    Backup, Deletion, EtcdMembers, Joined, MemberResources, Phase, PvcRemoval, QuorumProbe,
     Recovery, RecoveryCluster, RecoveryInputs, RecoveryStep, RemovableObject, Restore, Side,
     TEST_RESTORE_TIMEOUT, WindUp, recovery_summary, wind_up,
 };

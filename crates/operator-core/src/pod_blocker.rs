@@ -21,7 +21,7 @@ const NODE_UNAVAILABLE: [&str; 2] = [
     "didn't match PersistentVolume's node affinity",
 ];
 /// The scheduler's reason for a PVC that no provisioner or volume has taken.
-const UNBOUND_CLAIM: &str = "unbound immediate PersistentVolumeClaims";
+const UNBOUND_PVC: &str = "unbound immediate PersistentVolumeClaims";
 
 const FAILED_CREATE: &str = "FailedCreate";
 const SUCCESSFUL_CREATE: &str = "SuccessfulCreate";
@@ -105,7 +105,7 @@ impl Diagnostic for PodBlocker {
     fn remedy(&self) -> String {
         let remedy = match self {
             Self::Denied(_) => "change the spec, or the quota or policy that denies the pod",
-            Self::Unschedulable(reason) if reason.contains(UNBOUND_CLAIM) => {
+            Self::Unschedulable(reason) if reason.contains(UNBOUND_PVC) => {
                 "check that the StorageClass of its PVC exists and can provision a volume; to change the class of a new \
                  Etcd, delete the Etcd, delete the unbound PVCs, which hold no data, and create the Etcd again"
             }

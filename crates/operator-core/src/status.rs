@@ -66,7 +66,7 @@ use crate::assessment::{
 };
 pub use events::backup_events;
 pub use history::RECENT_FORK_REASON;
-pub use inputs::{ClaimWarning, Lookup, ScaleIn, StatefulSet, StatusInputs};
+pub use inputs::{Lookup, PvcWarning, ScaleIn, StatefulSet, StatusInputs};
 pub use links::has_broken_link;
 pub use restored::restore_bump;
 pub use scaling::is_scale_out_reason;

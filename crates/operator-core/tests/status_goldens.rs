@@ -13,7 +13,7 @@ use druid_backup_core::snapshotter::Schedule;
 use druid_operator_core::assessment::{Backup, BackupPlan, SnapshotLease};
 use druid_operator_core::leases::{MemberLease, Thresholds};
 use druid_operator_core::pods::PodFacts;
-use druid_operator_core::status::{ClaimWarning, Lookup, StatefulSet, StatusInputs, status};
+use druid_operator_core::status::{Lookup, PvcWarning, StatefulSet, StatusInputs, status};
 use druid_upgrade::etcd::member::MemberName;
 use druid_util::duration::GoDuration;
 use jiff::{SignedDuration, Timestamp};
@@ -169,9 +169,9 @@ fn member_leases(leases: &BTreeMap<String, Value>) -> BTreeMap<MemberName, Membe
 }
 
 /// Returns the PVC warnings. The storage class `fast` did not exist in the captured cluster.
-fn claims(etcd: &Etcd, name: &str, replicas: u16) -> BTreeMap<String, Vec<ClaimWarning>> {
+fn pvcs(etcd: &Etcd, name: &str, replicas: u16) -> BTreeMap<String, Vec<PvcWarning>> {
     let mounted = etcd.spec.volume_claim_template.as_deref().unwrap_or(name);
-    let warning = ClaimWarning {
+    let warning = PvcWarning {
         source: "persistentvolume-controller".to_owned(),
         message: "storageclass.storage.k8s.io \"fast\" not found".to_owned(),
         first: now(),
@@ -234,7 +234,7 @@ fn inputs_of(case: &str, folder: &Path, etcd: &Etcd) -> StatusInputs {
         },
         pods: pods(&name, existing),
         pod_blockers: [].into(),
-        claims: Lookup::Found(claims(etcd, &name, replicas)),
+        pvcs: Lookup::Found(pvcs(etcd, &name, replicas)),
         live: None,
         restore_bump: None,
         running_tasks: Vec::new(),
@@ -258,25 +258,22 @@ fn members(status: &EtcdStatus) -> Vec<EtcdMember> {
 
 /// Normalizes a message by removing ages and counts and sorting by PVC.
 fn steady(message: &str) -> String {
-    let mut claims: Vec<String> = message
+    let mut pvcs: Vec<String> = message
         .split("; Warning")
-        .map(|claim| {
-            let claim = claim.strip_prefix("Warning").unwrap_or(claim);
-            let lines = claim
-                .lines()
-                .map(|line| match line.split_once(" reported ") {
-                    Some((who, rest)) => {
-                        let (_, what) =
-                            rest.split_once("): ").or(rest.split_once("ago: ")).unwrap();
-                        format!("{who} reported: {what}")
-                    }
-                    None => line.to_owned(),
-                });
+        .map(|pvc| {
+            let pvc = pvc.strip_prefix("Warning").unwrap_or(pvc);
+            let lines = pvc.lines().map(|line| match line.split_once(" reported ") {
+                Some((who, rest)) => {
+                    let (_, what) = rest.split_once("): ").or(rest.split_once("ago: ")).unwrap();
+                    format!("{who} reported: {what}")
+                }
+                None => line.to_owned(),
+            });
             lines.collect::<Vec<_>>().join("\n")
         })
         .collect();
-    claims.sort();
-    format!("Warning{}", claims.join("; Warning"))
+    pvcs.sort();
+    format!("Warning{}", pvcs.join("; Warning"))
 }
 
 fn fields_of(case: &str, ours: bool, condition: &Condition) -> [String; 4] {

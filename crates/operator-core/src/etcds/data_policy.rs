@@ -30,7 +30,7 @@ pub struct PolicyInputs<'a> {
     /// The member Leases and the snapshot Leases.
     pub leases: &'a [Lease],
     /// The member's PVC. It is required only until a decision is recorded.
-    pub claim: Option<&'a PersistentVolumeClaim>,
+    pub pvc: Option<&'a PersistentVolumeClaim>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,12 +90,12 @@ impl PolicyInputs<'_> {
 
     /// Returns whether the PVC predates the Etcd, or was filled from a snapshot.
     fn has_inherited_volume(&self) -> bool {
-        let Some(claim) = self.claim else {
+        let Some(pvc) = self.pvc else {
             return false;
         };
-        let spec = claim.spec.as_ref();
+        let spec = pvc.spec.as_ref();
         let has_source = spec.is_some_and(|spec| spec.data_source_ref.is_some());
-        has_source || claim.creation_timestamp() < self.etcd.creation_timestamp()
+        has_source || pvc.creation_timestamp() < self.etcd.creation_timestamp()
     }
 
     /// Returns whether no operator can have applied another spec.
@@ -137,7 +137,7 @@ mod tests {
         edit(&mut objects);
 
         let leases: Vec<Lease> = serde_json::from_value(objects["leases"].take()).unwrap();
-        let claim: Option<PersistentVolumeClaim> =
+        let pvc: Option<PersistentVolumeClaim> =
             serde_json::from_value(objects["claim"].take()).unwrap();
         let state = serde_json::from_value(objects["state"].take()).unwrap();
         let etcd = serde_json::from_value(objects).unwrap();
@@ -147,7 +147,7 @@ mod tests {
             state: &state,
             set: None,
             leases: &leases,
-            claim: claim.as_ref(),
+            pvc: pvc.as_ref(),
         };
         inputs.decide().policy
     }

@@ -16,7 +16,8 @@ pub struct Predecessor {
     /// The version in the state ConfigMap of an earlier Etcd, which a backup tool has restored.
     pub recorded_version: Option<Version>,
     /// The UIDs of the PVCs that existed during the volume check.
-    pub claims: Vec<String>,
+    #[serde(rename = "claims")]
+    pub pvcs: Vec<String>,
     /// The custom image without a version in its tag that the volume check has compared with the data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub untagged_image: Option<String>,
@@ -35,13 +36,13 @@ fn untagged_image(catalog: Catalog<'_>) -> Option<&str> {
 
 impl Predecessor {
     /// Returns whether the volume check has covered the PVCs with these UIDs, and the image that will start on them.
-    pub fn covers(&self, claims: &[String], catalog: Catalog<'_>) -> bool {
+    pub fn covers(&self, pvcs: &[String], catalog: Catalog<'_>) -> bool {
         let has_same_image = self.untagged_image.as_deref() == untagged_image(catalog);
-        self.claims == claims && (claims.is_empty() || has_same_image)
+        self.pvcs == pvcs && (pvcs.is_empty() || has_same_image)
     }
 
-    pub fn record_check(&mut self, claims: Vec<String>, catalog: Catalog<'_>) {
-        self.claims = claims;
+    pub fn record_check(&mut self, pvcs: Vec<String>, catalog: Catalog<'_>) {
+        self.pvcs = pvcs;
         self.untagged_image = untagged_image(catalog).map(str::to_owned);
     }
 

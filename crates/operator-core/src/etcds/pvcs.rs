@@ -11,10 +11,10 @@ use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
 use serde_json::{Value, json};
 
 use crate::render::SpecError;
-use crate::status::ClaimWarning;
+use crate::status::PvcWarning;
 
 /// Returns the PVCs of unscheduled pods. An unbound PVC prevents scheduling, so other pods need no check.
-pub fn unscheduled_claims<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> BTreeSet<String> {
+pub fn unscheduled_pvcs<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> BTreeSet<String> {
     pods.into_iter()
         .filter_map(|pod| pod.spec.as_ref())
         .filter(|spec| spec.node_name.is_none())
@@ -24,14 +24,14 @@ pub fn unscheduled_claims<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> BTreeS
         .collect()
 }
 
-pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
-    let phase = claim.status.as_ref().and_then(|it| it.phase.as_deref());
+pub fn is_bound(pvc: &PersistentVolumeClaim) -> bool {
+    let phase = pvc.status.as_ref().and_then(|it| it.phase.as_deref());
     phase == Some("Bound")
 }
 
 /// A PVC that an earlier pod of a new member has bound to a node or zone, which another member may occupy now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeftoverClaim {
+pub enum LeftoverPvc {
     /// The current scale-out has created the PVC, and the caller has found that its member has never started. The operator
     /// deletes the PVC and the pod, so that the pod can be scheduled elsewhere.
     Unused,
@@ -39,25 +39,25 @@ pub enum LeftoverClaim {
     Retained,
 }
 
-impl LeftoverClaim {
+impl LeftoverPvc {
     /// Classifies the PVC of a pending `pod`, whose member has not started in the current scale-out. Returns `None` unless
     /// the PVC is bound and was created for an earlier pod.
     pub fn classify(
-        claim: &PersistentVolumeClaim,
+        pvc: &PersistentVolumeClaim,
         pod: &Pod,
         scale_out_started: Timestamp,
     ) -> Option<Self> {
         /// The StatefulSet controller creates a PVC just before its first pod.
         const MAX_FIRST_POD_DELAY: SignedDuration = SignedDuration::from_secs(5);
 
-        let claim_created = claim.metadata.creation_timestamp.as_ref()?.0;
+        let pvc_created = pvc.metadata.creation_timestamp.as_ref()?.0;
         let pod_created = pod.metadata.creation_timestamp.as_ref()?.0;
-        let had_earlier_pod = pod_created.duration_since(claim_created) > MAX_FIRST_POD_DELAY;
-        if !is_bound(claim) || !had_earlier_pod {
+        let had_earlier_pod = pod_created.duration_since(pvc_created) > MAX_FIRST_POD_DELAY;
+        if !is_bound(pvc) || !had_earlier_pod {
             return None;
         }
 
-        if claim_created >= scale_out_started {
+        if pvc_created >= scale_out_started {
             Some(Self::Unused)
         } else {
             Some(Self::Retained)
@@ -79,44 +79,40 @@ pub enum Growth {
 }
 
 /// Decides whether a PVC must be expanded. `initial_bytes` is the size in the StatefulSet's volume claim template.
-pub fn growth(
-    claim: &PersistentVolumeClaim,
-    wanted: Quantity,
-    initial_bytes: Option<i64>,
-) -> Growth {
-    if claim.metadata.deletion_timestamp.is_some() {
+pub fn growth(pvc: &PersistentVolumeClaim, wanted: Quantity, initial_bytes: Option<i64>) -> Growth {
+    if pvc.metadata.deletion_timestamp.is_some() {
         return Growth::Unchanged;
     }
 
-    let Some(current) = requested_size(claim) else {
+    let Some(current) = requested_size(pvc) else {
         return Growth::Unchanged;
     };
 
     match current.value().cmp(&wanted.value()) {
         Ordering::Equal => Growth::Unchanged,
-        Ordering::Less if !is_bound(claim) => Growth::AwaitsBinding,
+        Ordering::Less if !is_bound(pvc) => Growth::AwaitsBinding,
         Ordering::Less => Growth::Expand(json!({
-            "metadata": { "resourceVersion": claim.metadata.resource_version },
+            "metadata": { "resourceVersion": pvc.metadata.resource_version },
             "spec": { "resources": { "requests": { "storage": wanted.to_string() } } },
         })),
         // The spec requests no resize, so a PVC that an autoscaler or an administrator has enlarged is no error.
         Ordering::Greater if initial_bytes == Some(wanted.value()) => Growth::Unchanged,
         Ordering::Greater => Growth::CannotShrink(SpecError::VolumeSmaller {
-            claim: claim.metadata.name.clone().unwrap_or_default(),
+            pvc: pvc.metadata.name.clone().unwrap_or_default(),
             has: current.to_string(),
             wanted: wanted.to_string(),
         }),
     }
 }
 
-fn requested_size(claim: &PersistentVolumeClaim) -> Option<Quantity> {
-    let resources = claim.spec.as_ref()?.resources.as_ref()?;
+fn requested_size(pvc: &PersistentVolumeClaim) -> Option<Quantity> {
+    let resources = pvc.spec.as_ref()?.resources.as_ref()?;
     let storage = resources.requests.as_ref()?.get("storage")?;
     storage.0.parse().ok()
 }
 
 /// Converts a warning Event. Returns `None` for other Events, and for an Event without a timestamp.
-pub fn claim_warning(event: &Event) -> Option<ClaimWarning> {
+pub fn pvc_warning(event: &Event) -> Option<PvcWarning> {
     if event.type_.as_deref() != Some("Warning") {
         return None;
     }
@@ -128,7 +124,7 @@ pub fn claim_warning(event: &Event) -> Option<ClaimWarning> {
     let first = event.first_timestamp.as_ref().map(|it| it.0);
     let first = first.or_else(|| event.event_time.as_ref().map(|it| it.0));
 
-    Some(ClaimWarning {
+    Some(PvcWarning {
         source: source
             .or_else(|| event.reporting_component.clone())
             .unwrap_or_default(),
@@ -159,15 +155,15 @@ mod tests {
     #[test]
     fn only_an_unscheduled_pod_waits_for_its_pvc() {
         assert_eq!(
-            unscheduled_claims([&pod(None)]),
+            unscheduled_pvcs([&pod(None)]),
             ["data-e-0".to_owned()].into()
         );
-        assert_eq!(unscheduled_claims([&pod(Some("n"))]), BTreeSet::new());
+        assert_eq!(unscheduled_pvcs([&pod(Some("n"))]), BTreeSet::new());
     }
 
     #[test]
     fn pvc_expands_but_never_shrinks() {
-        let claim = |size: &str| {
+        let pvc = |size: &str| {
             serde_json::from_value(json!({
                 "metadata": { "name": "main-main-0", "resourceVersion": "7" },
                 "spec": { "resources": { "requests": { "storage": size } } },
@@ -180,9 +176,9 @@ mod tests {
             "metadata": { "resourceVersion": "7" },
             "spec": { "resources": { "requests": { "storage": "25Gi" } } },
         });
-        assert_eq!(growth(&claim("16Gi"), wanted, None), Growth::Expand(patch));
-        assert_eq!(growth(&claim("25600Mi"), wanted, None), Growth::Unchanged);
-        let Growth::CannotShrink(problem) = growth(&claim("32Gi"), wanted, None) else {
+        assert_eq!(growth(&pvc("16Gi"), wanted, None), Growth::Expand(patch));
+        assert_eq!(growth(&pvc("25600Mi"), wanted, None), Growth::Unchanged);
+        let Growth::CannotShrink(problem) = growth(&pvc("32Gi"), wanted, None) else {
             panic!()
         };
         assert!(problem.remedy().contains("32Gi"), "{}", problem.remedy());
@@ -196,8 +192,8 @@ mod tests {
             (json!({ "phase": "Lost" }), false),
             (json!({}), false),
         ] {
-            let claim = json!({ "status": status });
-            assert_eq!(is_bound(&serde_json::from_value(claim).unwrap()), bound);
+            let pvc = json!({ "status": status });
+            assert_eq!(is_bound(&serde_json::from_value(pvc).unwrap()), bound);
         }
     }
 
@@ -206,7 +202,7 @@ mod tests {
         let read = |event: Value| {
             let mut event = event;
             event["involvedObject"] = json!({});
-            let warning = claim_warning(&serde_json::from_value(event).unwrap())?;
+            let warning = pvc_warning(&serde_json::from_value(event).unwrap())?;
             Some((warning.source, warning.message, warning.first.to_string()))
         };
         let (first, then) = ("2026-01-01T00:00:00Z", "2026-01-02T00:00:00.000000Z");

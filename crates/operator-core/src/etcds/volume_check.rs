@@ -36,7 +36,7 @@ impl VolumeCheck {
         }
     }
 
-    pub fn needs_next_claim(&self) -> bool {
+    pub fn needs_next_pvc(&self) -> bool {
         match self {
             Self::NoData | Self::Failed(_) => true,
             Self::Data(it) => it.version.is_none(),
@@ -75,11 +75,11 @@ impl VolumeCheck {
 }
 
 /// Returns whether a PVC has a volume, or will get an existing or restored volume.
-pub fn may_have_data(claim: &PersistentVolumeClaim) -> bool {
-    let has_source = claim.spec.as_ref().is_some_and(|it| {
+pub fn may_have_data(pvc: &PersistentVolumeClaim) -> bool {
+    let has_source = pvc.spec.as_ref().is_some_and(|it| {
         it.volume_name.is_some() || it.selector.is_some() || it.data_source_ref.is_some()
     });
-    claim.metadata.deletion_timestamp.is_none() && (is_bound(claim) || has_source)
+    pvc.metadata.deletion_timestamp.is_none() && (is_bound(pvc) || has_source)
 }
 
 #[cfg(test)]

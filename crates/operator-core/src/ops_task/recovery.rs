@@ -58,8 +58,8 @@ use druid_upgrade::etcd::member::MemberName;
 use super::recovery_blocker::RecoveryBlocker;
 pub use backup::Backup;
 use config::MIN_TEST_RESTORES;
-pub use config::{ClaimRemoval, Recovery, TEST_RESTORE_TIMEOUT};
 pub(super) use config::{POLICY, parse};
+pub use config::{PvcRemoval, Recovery, TEST_RESTORE_TIMEOUT};
 use deletions::due_deletions;
 pub use joined::{EtcdMembers, Joined, Side};
 pub use member_resources::{MemberResources, RemovableObject};
@@ -82,7 +82,7 @@ impl Recovery {
         let cluster = &inputs.cluster;
 
         // An earlier step has decided and stored these deletions, so they precede the checks of every phase.
-        let deletions = due_deletions(cluster, self.claim_removal);
+        let deletions = due_deletions(cluster, self.pvc_removal);
         if !deletions.is_empty() {
             return Ok(RecoveryStep::Delete(deletions));
         }

@@ -57,7 +57,7 @@ pub enum RecoveryBlocker {
         "{0} is running, but its PVC is in phase Lost, so a new pod could not mount its data; nothing was changed; \
          recreate the PersistentVolume, or delete the pod to give up its data"
     )]
-    RunsOnLostClaim(MemberName),
+    RunsOnLostPvc(MemberName),
     #[error(
         "the cluster includes {0} of another Etcd, which this operator cannot stop or compare; their volumes or their \
          backup may have later writes; start enough members for a quorum; or choose the Etcd with the later data, stop \
@@ -129,7 +129,7 @@ impl RecoveryBlocker {
             Self::NotStopped(_)
             | Self::NoDataReport(_)
             | Self::NotRestarted(_)
-            | Self::RunsOnLostClaim(_) => "ERR_MEMBERS_NOT_HELD",
+            | Self::RunsOnLostPvc(_) => "ERR_MEMBERS_NOT_HELD",
             Self::BrokenDisk { .. } => "ERR_DISK_BROKEN",
             Self::OutsideMembers(_) | Self::RivalTask(_) => "ERR_CLUSTER_SHARED",
             Self::TwoClusters(_, _) | Self::NoData => "ERR_NOTHING_TO_RECOVER_FROM",
@@ -146,7 +146,7 @@ impl RecoveryBlocker {
             | Self::Unreached(_)
             | Self::NoBackup
             | Self::Unverified(_)
-            | Self::RunsOnLostClaim(_)
+            | Self::RunsOnLostPvc(_)
             | Self::OutsideMembers(_)
             | Self::RivalTask(_)
             | Self::RestoreRefused(_) => true,
@@ -179,7 +179,7 @@ impl RecoveryBlocker {
             Self::NotStopped(_)
             | Self::NoDataReport(_)
             | Self::NotRestarted(_)
-            | Self::RunsOnLostClaim(_) => "failed to put members on hold",
+            | Self::RunsOnLostPvc(_) => "failed to put members on hold",
             Self::BrokenDisk { .. } => "a member's disk is broken",
             Self::OutsideMembers(_) | Self::RivalTask(_) => "cluster is shared with another etcd",
             Self::TwoClusters(_, _) | Self::NoData => "nothing to recover from",

@@ -38,12 +38,12 @@ use druid_api::{ReplaceMember, ReplacementResult};
 use druid_upgrade::etcd::cluster::Answered;
 use druid_upgrade::etcd::size::MAX_ALLOWANCE;
 
-use super::ClaimRemoval;
+use super::PvcRemoval;
 use super::policy::{Policy, Requirement, Timed, seconds};
 use crate::arbiter::Activity;
 pub use blocker::ReplacementBlocker;
 pub use observed::{
-    Comparison, Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, VersionLimit,
+    Comparison, Health, MemberPod, MemberPvc, Observed, Peer, PodPhase, VersionLimit,
 };
 use safety::DataCheck;
 pub use step::{Step, missing_snapshot_warning, replacement_summary};
@@ -68,7 +68,7 @@ pub struct ReplacementInputs<'a> {
     pub pinned: Option<&'a ReplacementResult>,
     /// The last result of [`Step::Compare`], which can be up to an hour old.
     pub comparison: Option<&'a Comparison>,
-    pub claim_removal: ClaimRemoval,
+    pub pvc_removal: PvcRemoval,
 }
 
 type Decision = Result<Step, ReplacementBlocker>;
@@ -100,7 +100,7 @@ struct Replacement<'a> {
     observed: &'a Observed,
     member_list: &'a [Peer],
     comparison: Option<&'a Comparison>,
-    claim_removal: ClaimRemoval,
+    pvc_removal: PvcRemoval,
 }
 
 impl<'a> Replacement<'a> {
@@ -110,7 +110,7 @@ impl<'a> Replacement<'a> {
                 observed: inputs.observed,
                 member_list,
                 comparison: inputs.comparison,
-                claim_removal: inputs.claim_removal,
+                pvc_removal: inputs.pvc_removal,
             }),
             Answered::Unknown(why) => Err(ReplacementBlocker::MembersUnknown(why.clone())),
         }
@@ -119,11 +119,11 @@ impl<'a> Replacement<'a> {
     /// Checks that the cluster can lose the member, and pins the member and its objects.
     fn admit(&self) -> Decision {
         let Observed {
-            member, pod, claim, ..
+            member, pod, pvc, ..
         } = self.observed;
 
         // Two tasks for one member run in turn. The second must not delete the volume that the first has provided.
-        if claim.as_ref().is_some_and(|claim| claim.is_newer_than_task) {
+        if pvc.as_ref().is_some_and(|pvc| pvc.is_newer_than_task) {
             return Err(ReplacementBlocker::AlreadyReplaced(member.clone()));
         }
 
@@ -135,7 +135,7 @@ impl<'a> Replacement<'a> {
             member: member.0.clone(),
             old_member_id: self.listed_member().map(|listed| listed.id.to_string()),
             old_pod_uid: pod.as_ref().map(|pod| pod.uid.clone()),
-            old_claim_uid: claim.as_ref().map(|claim| claim.uid.clone()),
+            old_claim_uid: pvc.as_ref().map(|pvc| pvc.uid.clone()),
             ..ReplacementResult::default()
         }))
     }

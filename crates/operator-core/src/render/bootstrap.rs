@@ -48,15 +48,15 @@ pub(super) fn parse(
         let found = text.clone();
         reader.or_none(text.parse().map_err(|_| SpecError::Timeline { found }))
     });
-    let claim = wanted.persistent_volume_claim.clone();
+    let pvc = wanted.persistent_volume_claim.clone();
     let store = wanted.store.clone().unwrap_or_else(|| api::Store {
         provider: Some("Local".to_owned()),
-        container: claim.clone(),
+        container: pvc.clone(),
         ..api::Store::default()
     });
     let source = BootstrapSource {
         store: reader.or_none(Store::parse_complete(&store, BOOTSTRAP))?,
-        claim,
+        pvc,
         file: wanted.snapshot_file.clone(),
         encryption: (wanted.encryption.as_ref())
             .map(|it| Encryption::for_reading(it, BOOTSTRAP_SECRET, reader)),
@@ -227,7 +227,7 @@ pub(super) fn volumes(
     host_paths: &HostPaths,
     mode: i32,
 ) -> Result<impl Iterator<Item = Volume>, SpecError> {
-    let store = match source.claim.clone() {
+    let store = match source.pvc.clone() {
         Some(claim_name) => Some(Volume {
             name: SOURCE_VOLUME.to_owned(),
             persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {

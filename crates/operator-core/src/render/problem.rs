@@ -230,8 +230,8 @@ pub enum SpecError {
     #[error("the data on the PVCs has peer URLs such as {found}, which this spec does not serve")]
     PeerUrlsChanged { found: String },
     /// No existing PVC of a new Etcd could be read.
-    #[error("cannot read the etcd version from the existing PVC {claim}: {why}")]
-    VolumeCheckFailed { claim: String, why: String },
+    #[error("cannot read the etcd version from the existing PVC {pvc}: {why}")]
+    VolumeCheckFailed { pvc: String, why: String },
     /// The volume check was skipped or is not supported by the etcd image, and the spec states no version.
     #[error("the etcd version of the data on the existing PVCs is unknown")]
     DataVersionUnknown,
@@ -247,9 +247,9 @@ pub enum SpecError {
     #[error("the manifest sets {field}, which the CRD has pruned")]
     FieldPruned { field: &'static str },
     /// `spec.storageCapacity` is smaller than an existing PVC, which cannot shrink.
-    #[error("spec.storageCapacity is {wanted}, but PVC {claim} requests {has} and cannot shrink")]
+    #[error("spec.storageCapacity is {wanted}, but PVC {pvc} requests {has} and cannot shrink")]
     VolumeSmaller {
-        claim: String,
+        pvc: String,
         has: String,
         wanted: String,
     },
@@ -269,9 +269,9 @@ pub enum SpecError {
     #[error("invalid schedule {text:?} ({why}), so no restore tests are scheduled")]
     InvalidVerificationSchedule { text: String, why: String },
     /// The API server rejected the expansion of a PVC.
-    #[error("cannot expand PVC {claim} to {wanted}: {why}")]
+    #[error("cannot expand PVC {pvc} to {wanted}: {why}")]
     VolumeStays {
-        claim: String,
+        pvc: String,
         wanted: String,
         /// The API server's error.
         why: String,

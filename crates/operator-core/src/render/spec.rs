@@ -94,7 +94,7 @@ pub struct SecretKey {
 pub struct BootstrapSource {
     pub store: Store,
     /// The PVC that takes the place of the bucket of a Local store.
-    pub claim: Option<String>,
+    pub pvc: Option<String>,
     /// A single snapshot below the prefix.
     pub file: Option<String>,
     pub encryption: Option<Encryption>,
@@ -356,7 +356,7 @@ impl Spec {
     }
 
     /// Returns the name of a member's PVC, or `None` if the pod settings are invalid.
-    pub fn claim(&self, ordinal: u16) -> Option<String> {
+    pub fn pvc(&self, ordinal: u16) -> Option<String> {
         let pods = self.pods.as_ref().ok()?;
         Some(format!("{}-{}", pods.volume.template, self.pod(ordinal)))
     }

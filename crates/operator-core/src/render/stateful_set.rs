@@ -47,7 +47,7 @@ pub fn stateful_set(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<StatefulSe
                 type_: Some(deviations::UPDATE_STRATEGY.to_owned()),
                 ..StatefulSetUpdateStrategy::default()
             }),
-            volume_claim_templates: Some(vec![claim(pods)]),
+            volume_claim_templates: Some(vec![pvc(pods)]),
             ..StatefulSetSpec::default()
         }),
         ..StatefulSet::default()
@@ -222,7 +222,7 @@ fn volumes(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Result<Vec<Vo
     Ok(volumes)
 }
 
-fn claim(pods: &Pods) -> PersistentVolumeClaim {
+fn pvc(pods: &Pods) -> PersistentVolumeClaim {
     let volume = &pods.volume;
     let storage = ("storage".to_owned(), Written(volume.capacity.to_string()));
     PersistentVolumeClaim {

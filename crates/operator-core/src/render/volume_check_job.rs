@@ -20,7 +20,7 @@ const VOLUME: &str = "data";
 /// Renders the Job. `node` is the node of a pod that still uses the PVC, which no other node could attach.
 pub fn volume_check_job(
     identity: &Identity,
-    claim: &PersistentVolumeClaim,
+    pvc: &PersistentVolumeClaim,
     node: Option<String>,
     template: &PodTemplateSpec,
 ) -> Job {
@@ -42,7 +42,7 @@ pub fn volume_check_job(
         volumes: Some(vec![Volume {
             name: VOLUME.to_owned(),
             persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
-                claim_name: claim.metadata.name.clone().unwrap_or_default(),
+                claim_name: pvc.metadata.name.clone().unwrap_or_default(),
                 read_only: None,
             }),
             ..Volume::default()
@@ -52,7 +52,7 @@ pub fn volume_check_job(
     let mut pod = check_pod(COMPONENT, template, own);
 
     // A corrected spec gets a new Job.
-    let digest = Sha256::digest(json!([identity.uid, claim.metadata.uid, pod]).to_string());
+    let digest = Sha256::digest(json!([identity.uid, pvc.metadata.uid, pod]).to_string());
     let name = format!("{:.45}-volume-{}", identity.name, hex(&digest[..5]));
     pod.spec.get_or_insert_default().node_name = node;
     check_job(identity, name, COMPONENT, pod)

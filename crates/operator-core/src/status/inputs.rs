@@ -96,7 +96,7 @@ pub struct StatusInputs {
     /// The pods that are denied or unschedulable, by name.
     pub pod_blockers: BTreeMap<String, PodBlocker>,
     /// The warnings of each unbound PVC. `Missing` is equivalent to an empty map.
-    pub claims: Lookup<BTreeMap<String, Vec<ClaimWarning>>>,
+    pub pvcs: Lookup<BTreeMap<String, Vec<PvcWarning>>>,
     /// The members' responses by member name, if they were queried.
     pub live: Option<ClusterState>,
     pub thresholds: Thresholds,
@@ -160,7 +160,7 @@ impl StatefulSet {
 
 /// A warning Event about a PVC.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClaimWarning {
+pub struct PvcWarning {
     /// The reporting component.
     pub source: String,
     pub message: String,

@@ -4,7 +4,7 @@ use druid_api::conditions::{Finding, Kind, Truth};
 use druid_api::{CrossVersionObjectReference, EtcdStatus, Int32};
 use druid_util::lines::Line;
 
-use super::inputs::{ClaimWarning, Lookup, StatefulSet, StatusInputs};
+use super::inputs::{Lookup, PvcWarning, StatefulSet, StatusInputs};
 
 const MAX_WARNINGS_PER_PVC: usize = 2;
 
@@ -43,12 +43,12 @@ pub(super) fn volumes_ready(inputs: &StatusInputs) -> Finding {
         Lookup::Missing => return unknown("StatefulSetNotFound", &not_found(inputs)),
         Lookup::Unknown(why) => return unknown("UnableToFetchStatefulSet", why),
     }
-    let warned: Vec<_> = match &inputs.claims {
+    let warned: Vec<_> = match &inputs.pvcs {
         Lookup::Unknown(why) => {
             return unknown("UnableToFetchWarningEventsForDataVolumes", why);
         }
         Lookup::Missing => Vec::new(),
-        Lookup::Found(claims) => claims
+        Lookup::Found(pvcs) => pvcs
             .iter()
             .filter(|(_, warnings)| !warnings.is_empty())
             .map(|(name, warnings)| warning(&inputs.namespace, name, warnings))
@@ -71,13 +71,13 @@ pub(super) fn volumes_ready(inputs: &StatusInputs) -> Finding {
 
 /// Formats the warnings that started last. Repeat counts and times are omitted, because they would change the status
 /// every few seconds.
-fn warning(namespace: &str, claim: &str, warnings: &[ClaimWarning]) -> String {
+fn warning(namespace: &str, pvc: &str, warnings: &[PvcWarning]) -> String {
     let mut sorted: Vec<_> = warnings
         .iter()
         .map(|it| (it.first, &it.source, &it.message))
         .collect();
     sorted.sort_unstable();
-    let mut lines = vec![format!("Warning for PVC {namespace}/{claim}: -> Events:")];
+    let mut lines = vec![format!("Warning for PVC {namespace}/{pvc}: -> Events:")];
     for (_, source, message) in sorted.into_iter().rev() {
         let line = String::from(Line::new(format_args!("* {source} reported: {message}")));
         if lines.len() <= MAX_WARNINGS_PER_PVC && !lines.contains(&line) {

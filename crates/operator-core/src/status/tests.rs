@@ -82,7 +82,7 @@ fn inputs() -> StatusInputs {
         }),
         pods: (0..3).map(|it| (format!("e-{it}"), pod())).collect(),
         pod_blockers: [].into(),
-        claims: Lookup::Missing,
+        pvcs: Lookup::Missing,
         live: None,
         thresholds: Thresholds::default(),
         restore_bump: None,
@@ -321,18 +321,18 @@ fn updated_count_uses_pod_revisions() {
 #[test]
 fn repeated_volume_warnings_do_not_change_the_status() {
     let mut inputs = inputs();
-    let warn = |first, message: &str| ClaimWarning {
+    let warn = |first, message: &str| PvcWarning {
         source: "pvc".to_owned(),
         message: message.to_owned(),
         first: at(first),
     };
     let two = vec![warn(3, "c"), warn(1, "a"), warn(2, "b"), warn(9, "c")];
-    let claims = [
+    let pvcs = [
         ("data-e-1".to_owned(), two),
         ("data-e-0".to_owned(), vec![warn(0, "x")]),
         ("data-e-2".to_owned(), Vec::new()),
     ];
-    inputs.claims = Lookup::Found(claims.into_iter().collect());
+    inputs.pvcs = Lookup::Found(pvcs.into_iter().collect());
     let status = status(&inputs, at(0)).status;
     let volumes = find(&status, Kind::DataVolumesReady).unwrap();
     assert_eq!(
@@ -340,7 +340,7 @@ fn repeated_volume_warnings_do_not_change_the_status() {
         "Warning for PVC n/data-e-0: -> Events:\n* pvc reported: x; \
          Warning for PVC n/data-e-1: -> Events:\n* pvc reported: c\n* pvc reported: b"
     );
-    inputs.claims = Lookup::Unknown("no connection".to_owned());
+    inputs.pvcs = Lookup::Unknown("no connection".to_owned());
     let status = super::status(&inputs, at(0)).status;
     let expected = ("Unknown", "UnableToFetchWarningEventsForDataVolumes");
     assert_eq!(condition(&status, Kind::DataVolumesReady), expected);

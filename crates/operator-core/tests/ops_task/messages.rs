@@ -150,7 +150,7 @@ fn without_quorum() -> Vec<TaskFailure> {
             member: member("main-0"),
             why: text("Read-only file system"),
         },
-        RecoveryBlocker::RunsOnLostClaim(member("main-0")),
+        RecoveryBlocker::RunsOnLostPvc(member("main-0")),
         RecoveryBlocker::OutsideMembers(text("next-0, next-1")),
         RecoveryBlocker::RivalTask(text("next-recover")),
         RecoveryBlocker::TwoBackups,

@@ -166,7 +166,7 @@ impl Apis {
         self.get("get a Secret", namespace, name).await
     }
 
-    pub(super) async fn claim(
+    pub(super) async fn pvc(
         &self,
         namespace: &str,
         name: &str,
@@ -175,7 +175,7 @@ impl Apis {
             .await
     }
 
-    pub(super) async fn events_of_claim(
+    pub(super) async fn events_of_pvc(
         &self,
         namespace: &str,
         name: &str,

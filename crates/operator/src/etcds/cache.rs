@@ -136,11 +136,11 @@ pub(super) struct StepCaches {
 pub(super) struct SyncCache {
     /// The generation of the Etcd for which the StatefulSet was rewritten, while a reconcile annotation is pending.
     pub(super) rewritten: Option<i64>,
-    pub(super) claims: ClaimCache,
+    pub(super) pvcs: PvcCache,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct ClaimCache {
+pub(super) struct PvcCache {
     /// Whether all PVCs had the requested size, and neither the spec nor a watched object has changed since.
     pub(super) are_in_sync: bool,
     /// The UIDs of the kept PVCs whose expansion was rejected, and is retried only on request.

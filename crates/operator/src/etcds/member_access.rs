@@ -167,16 +167,15 @@ impl Cluster {
         let (mut resources, mut fresh) = (BTreeMap::new(), BTreeSet::new());
         for ordinal in 0..spec.replicas {
             let (member, pod) = (spec.member(ordinal), spec.pod(ordinal));
-            let claim = match objects.claim_of(&pod) {
+            let pvc = match objects.pvc_of(&pod) {
                 Some(name) => {
-                    let claim = self.apis.claim(&self.key.namespace, &name).await;
-                    claim.map_err(|error| failed(&error))?
+                    let pvc = self.apis.pvc(&self.key.namespace, &name).await;
+                    pvc.map_err(|error| failed(&error))?
                 }
                 None => None,
             };
             let lease = leases.iter().find(|it| it.name_any() == member);
-            let owned =
-                MemberResources::from_objects(objects.pods.get(&pod), claim.as_ref(), lease);
+            let owned = MemberResources::from_objects(objects.pods.get(&pod), pvc.as_ref(), lease);
             let renewed = lease.and_then(renew_time);
             let is_fresh = renewed.is_some_and(|it| now().duration_since(it) < FRESH_LEASE);
             if is_fresh && !owned.is_ordered_to_hold() {
@@ -270,14 +269,14 @@ impl Cluster {
     pub(crate) async fn delete(&self, what: &Deletion) -> Result<(), TaskFailure> {
         let etcd = self.etcd().await?;
         let (spec, objects) = self.objects(&etcd).await?;
-        let (Deletion::Pod(member, uid) | Deletion::Claim(member, uid)) = what;
+        let (Deletion::Pod(member, uid) | Deletion::Pvc(member, uid)) = what;
         let pods = (0..spec.replicas).map(|it| (spec.member(it), spec.pod(it)));
         let pod = pods.into_iter().find(|(name, _)| *name == member.0);
         let Some((_, pod)) = pod else { return Ok(()) };
         let (kind, name) = match what {
             Deletion::Pod(..) => (ApiResource::erase::<Pod>(&()), pod),
-            Deletion::Claim(..) => match objects.claim_of(&pod) {
-                Some(claim) => (ApiResource::erase::<PersistentVolumeClaim>(&()), claim),
+            Deletion::Pvc(..) => match objects.pvc_of(&pod) {
+                Some(pvc) => (ApiResource::erase::<PersistentVolumeClaim>(&()), pvc),
                 None => return Ok(()),
             },
         };

@@ -1,7 +1,6 @@
 //! Reads the Etcd's objects, and queries its members. Observing changes neither.
 
 pub(super) mod bootstrap;
-mod claims;
 pub(super) mod cluster;
 pub(super) mod engine_inputs;
 pub(super) mod objects;
@@ -9,6 +8,7 @@ pub(super) mod observer;
 mod pod_blockers;
 pub(super) mod preflight;
 pub(super) mod pruning;
+mod pvcs;
 pub(super) mod source;
 pub(super) mod tasks;
 pub(super) mod view;

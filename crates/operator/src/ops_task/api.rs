@@ -3,7 +3,7 @@
 use druid_api::{Etcd, EtcdOpsTaskStatus, names};
 use druid_common::clock::now;
 use druid_operator_core::etcds::state;
-use druid_operator_core::ops_task::{ClaimRemoval, Cluster, EtcdLookup, State, TaskEvent};
+use druid_operator_core::ops_task::{Cluster, EtcdLookup, PvcRemoval, State, TaskEvent};
 use druid_operator_core::permissions::DELETE_PVCS;
 use druid_operator_core::render::HostPaths;
 use druid_util::duration::GoDuration;
@@ -87,10 +87,10 @@ impl Apis {
 
     /// Determines who deletes PVCs in this namespace. If the access review fails, the operator attempts the deletion
     /// and reports any error.
-    pub(super) async fn claim_removal(&self, namespace: &str) -> ClaimRemoval {
+    pub(super) async fn pvc_removal(&self, namespace: &str) -> PvcRemoval {
         match permissions::review(&self.client, Some(namespace), DELETE_PVCS).await {
-            Ok(Some(_denied)) => ClaimRemoval::Manual,
-            Ok(None) | Err(_) => ClaimRemoval::Automatic,
+            Ok(Some(_denied)) => PvcRemoval::Manual,
+            Ok(None) | Err(_) => PvcRemoval::Automatic,
         }
     }
 

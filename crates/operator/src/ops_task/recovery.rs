@@ -37,7 +37,7 @@ pub(super) async fn attempt(
     let apis = &task.apis;
     let sidecar = &task.attempt.sidecar;
 
-    recovery.claim_removal = apis.claim_removal(&sidecar.namespace).await;
+    recovery.pvc_removal = apis.pvc_removal(&sidecar.namespace).await;
     if let Some(restore) = &mut recovery.restore {
         restore.task = task.attempt.confirmation.as_ref().map(|it| it.fingerprint);
     }

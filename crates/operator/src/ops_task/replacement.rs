@@ -13,7 +13,7 @@ use druid_etcd_format::call::Call;
 use druid_operator_core::ops_task::replacement::{
     Comparison, ReplacementBlocker, ReplacementInputs, Step, decide, replacement_summary,
 };
-use druid_operator_core::ops_task::{ClaimRemoval, TaskFailure, TaskOutput};
+use druid_operator_core::ops_task::{PvcRemoval, TaskFailure, TaskOutput};
 use druid_upgrade::etcd::cluster::{AlarmKind, ClusterState};
 use druid_upgrade::etcd::hashkv::reuse_period;
 use druid_upgrade::etcd::member::{MemberId, MemberName};
@@ -40,10 +40,7 @@ pub(super) async fn attempt(task: &TaskContext, member: &str) -> Result<TaskOutp
         task,
         member,
         cluster: task.cluster(),
-        claim_removal: task
-            .apis
-            .claim_removal(&task.attempt.sidecar.namespace)
-            .await,
+        pvc_removal: task.apis.pvc_removal(&task.attempt.sidecar.namespace).await,
         result: task.attempt.result.clone(),
         comparison: None,
         awaited: "the members to respond".to_owned(),
@@ -68,7 +65,7 @@ struct ReplacementAttempt<'a> {
     task: &'a TaskContext,
     member: &'a str,
     cluster: Cluster,
-    claim_removal: ClaimRemoval,
+    pvc_removal: PvcRemoval,
     /// The result as it is reported. Decisions use the stored result instead.
     result: TaskResult,
     comparison: Option<CachedComparison>,
@@ -171,7 +168,7 @@ impl ReplacementAttempt<'_> {
                 observed: &survey.observed,
                 pinned: pinned.as_deref(),
                 comparison: self.comparison.as_ref().map(|cached| &cached.result),
-                claim_removal: self.claim_removal,
+                pvc_removal: self.pvc_removal,
             });
             let step = decision.map_err(|blocker| self.failure(blocker))?;
             if !matches!(step, Step::Wait(_) | Step::Defer(_)) {
@@ -211,13 +208,13 @@ impl ReplacementAttempt<'_> {
             }
             Step::MoveLeader { from, to } => send(survey, from, Call::MoveLeader(*to)).await?,
             Step::Remove { id, through } => send(survey, through, Call::RemoveMember(*id)).await?,
-            Step::Delete { pod, claim } => {
+            Step::Delete { pod, pvc } => {
                 if *pod {
                     let gracefully = DeleteParams::default();
                     self.cluster.delete_replaced_pod(survey, gracefully).await?;
                 }
-                if *claim {
-                    self.cluster.delete_replaced_claim(survey).await?;
+                if *pvc {
+                    self.cluster.delete_replaced_pvc(survey).await?;
                 }
             }
             Step::ForceDeletePod => {

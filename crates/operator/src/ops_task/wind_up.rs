@@ -29,7 +29,7 @@ pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bo
 
     let observed = scope.observe(&task.uid, QuorumProbe::Repeated).await;
     let observed = observed.cluster(&task.uid, &result);
-    let next = wind_up(&observed, apis.claim_removal(&task.namespace).await);
+    let next = wind_up(&observed, apis.pvc_removal(&task.namespace).await);
     tracing::info!(name = task.name, etcd, "recovery cleanup: {next}");
 
     match next {

@@ -60,7 +60,7 @@ pub(super) fn require_remountable_volumes(
 ) -> Result<(), RecoveryBlocker> {
     for (name, member) in cluster.resources {
         if member.is_volume_lost() && cluster.responds(name) {
-            return Err(RecoveryBlocker::RunsOnLostClaim(name.clone()));
+            return Err(RecoveryBlocker::RunsOnLostPvc(name.clone()));
         }
     }
     Ok(())

@@ -42,7 +42,7 @@ pub struct Recovery {
     /// Whether the user has stopped the members that the operator cannot hold, and gives up their data.
     pub abandon_other_etcd: bool,
     /// Who deletes the PVC of a member that gets a new volume.
-    pub claim_removal: ClaimRemoval,
+    pub pvc_removal: PvcRemoval,
     /// The timeout for pods to stop (`scaleDownTimeout`).
     pub stop_timeout: SignedDuration,
     /// The timeout for a pod to start (`podReadyTimeout`).
@@ -55,7 +55,7 @@ pub struct Recovery {
 
 /// Who deletes PVCs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClaimRemoval {
+pub enum PvcRemoval {
     /// The operator.
     Automatic,
     /// An administrator, because the operator lacks the RBAC permission, as it does with Gardener's role.
@@ -86,7 +86,7 @@ impl Recovery {
             allow_data_loss: false,
             remove_volumes: false,
             abandon_other_etcd: false,
-            claim_removal: ClaimRemoval::Automatic,
+            pvc_removal: PvcRemoval::Automatic,
             stop_timeout: parse("scaleDownTimeout", &timeouts.scale_down)?,
             pod_timeout: parse("podReadyTimeout", &timeouts.pod_ready)?,
             join_timeout: parse("etcdReadyTimeout", &timeouts.etcd_ready)?,

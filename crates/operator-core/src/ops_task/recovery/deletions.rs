@@ -5,20 +5,20 @@
 
 use druid_upgrade::etcd::member::MemberName;
 
-use super::{ClaimRemoval, Deletion, MemberResources, RecoveryCluster, RemovableObject};
+use super::{Deletion, MemberResources, PvcRemoval, RecoveryCluster, RemovableObject};
 
 /// Returns the [`next_deletion`] of each member, if the operator may execute it.
 ///
 /// A member whose PVC needs manual deletion keeps its pod until then: a new pod would use the old PVC and block its
 /// deletion.
-pub(super) fn due_deletions(cluster: &RecoveryCluster<'_>, removal: ClaimRemoval) -> Vec<Deletion> {
+pub(super) fn due_deletions(cluster: &RecoveryCluster<'_>, removal: PvcRemoval) -> Vec<Deletion> {
     cluster
         .resources
         .iter()
         .filter_map(|(name, member)| next_deletion(cluster.task, name, member))
         .filter(|deletion| match deletion {
             Deletion::Pod(..) => true,
-            Deletion::Claim(..) => removal == ClaimRemoval::Automatic,
+            Deletion::Pvc(..) => removal == PvcRemoval::Automatic,
         })
         .collect()
 }
@@ -32,33 +32,33 @@ pub(super) fn next_deletion(
     name: &MemberName,
     member: &MemberResources,
 ) -> Option<Deletion> {
-    if let Some(claim) = claim_to_delete(task, member) {
-        return Some(Deletion::Claim(name.clone(), claim.uid.clone()));
+    if let Some(pvc) = pvc_to_delete(task, member) {
+        return Some(Deletion::Pvc(name.clone(), pvc.uid.clone()));
     }
 
     let pod = member.replaced_pod(task).filter(|pod| !pod.deleting)?;
     Some(Deletion::Pod(name.clone(), pod.uid.clone()))
 }
 
-fn claim_to_delete<'a>(task: &str, member: &'a MemberResources) -> Option<&'a RemovableObject> {
-    member.replaced_claim(task).filter(|claim| !claim.deleting)
+fn pvc_to_delete<'a>(task: &str, member: &'a MemberResources) -> Option<&'a RemovableObject> {
+    member.replaced_pvc(task).filter(|pvc| !pvc.deleting)
 }
 
 /// Describes the volume replacements that are not complete, with the remedy if they need manual intervention.
 pub(super) fn awaited_replacement(
     cluster: &RecoveryCluster<'_>,
-    removal: ClaimRemoval,
+    removal: PvcRemoval,
 ) -> Option<String> {
     let members = cluster.names_where(|member| member.is_being_replaced(cluster.task))?;
     let awaited = format!("the volumes of {members} to be replaced");
 
-    let claims: Vec<&str> = cluster
+    let pvcs: Vec<&str> = cluster
         .resources
         .values()
-        .filter_map(|member| claim_to_delete(cluster.task, member))
-        .map(|claim| claim.name.as_str())
+        .filter_map(|member| pvc_to_delete(cluster.task, member))
+        .map(|pvc| pvc.name.as_str())
         .collect();
-    if removal == ClaimRemoval::Automatic || claims.is_empty() {
+    if removal == PvcRemoval::Automatic || pvcs.is_empty() {
         return Some(awaited);
     }
 
@@ -66,6 +66,6 @@ pub(super) fn awaited_replacement(
         "{awaited} (the operator lacks the RBAC permission to delete persistentvolumeclaims; disable the \
          protection with `kubectl druid component-protection remove`, then run `kubectl delete pvc {}` in this \
          namespace)",
-        claims.join(" ")
+        pvcs.join(" ")
     ))
 }

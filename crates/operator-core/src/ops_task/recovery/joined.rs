@@ -79,7 +79,7 @@ impl EtcdMembers<'_> {
     pub fn exist(&self) -> bool {
         self.resources
             .values()
-            .any(|member| member.pod.is_some() || member.claim.is_some())
+            .any(|member| member.pod.is_some() || member.pvc.is_some())
     }
 
     /// Returns whether one task may operate on both of these linked Etcds.

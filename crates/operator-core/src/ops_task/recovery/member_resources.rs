@@ -14,7 +14,7 @@ use crate::pods::ready;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberResources {
     pub pod: Option<RemovableObject>,
-    pub claim: Option<RemovableObject>,
+    pub pvc: Option<RemovableObject>,
     /// The reason why the member's volume is known to be lost.
     pub lost: Option<String>,
     /// The operator's instruction in the Lease.
@@ -43,14 +43,14 @@ impl MemberResources {
     /// Summarizes a member's objects. Unparsable Lease annotations count as absent.
     pub fn from_objects(
         pod: Option<&Pod>,
-        claim: Option<&PersistentVolumeClaim>,
+        pvc: Option<&PersistentVolumeClaim>,
         lease: Option<&Lease>,
     ) -> Self {
         let version = lease.and_then(|lease| lease.metadata.resource_version.clone());
         let lease = lease
             .and_then(|lease| serde_json::to_value(lease).ok())
             .unwrap_or_default();
-        let claim_phase = claim.and_then(|claim| claim.status.as_ref()?.phase.as_deref());
+        let pvc_phase = pvc.and_then(|pvc| pvc.status.as_ref()?.phase.as_deref());
 
         Self {
             pod: pod.map(|pod| RemovableObject {
@@ -58,8 +58,8 @@ impl MemberResources {
                 ready: ready(pod),
                 ..RemovableObject::from_metadata(&pod.metadata)
             }),
-            claim: claim.map(|claim| RemovableObject::from_metadata(&claim.metadata)),
-            lost: (claim_phase == Some("Lost")).then(|| "the PVC has lost its volume".to_owned()),
+            pvc: pvc.map(|pvc| RemovableObject::from_metadata(&pvc.metadata)),
+            lost: (pvc_phase == Some("Lost")).then(|| "the PVC has lost its volume".to_owned()),
             instruction: Instruction::from_lease(&lease).ok().flatten(),
             report: OrderReport::from_lease(&lease),
             stage: OrderStage::from_lease(&lease),
@@ -162,8 +162,8 @@ impl MemberResources {
         self.pod.as_ref().map(|pod| pod.uid.clone())
     }
 
-    pub(super) fn claim_uid(&self) -> Option<String> {
-        self.claim.as_ref().map(|claim| claim.uid.clone())
+    pub(super) fn pvc_uid(&self) -> Option<String> {
+        self.pvc.as_ref().map(|pvc| pvc.uid.clone())
     }
 
     /// Returns whether the member ran during `task` before its hold, and still has its volume.
@@ -181,9 +181,9 @@ impl MemberResources {
     }
 
     /// Returns the PVC that the instruction replaces, while it exists.
-    pub(super) fn replaced_claim(&self, task: &str) -> Option<&RemovableObject> {
+    pub(super) fn replaced_pvc(&self, task: &str) -> Option<&RemovableObject> {
         let uid = self.instruction_of(task)?.volume.as_ref()?;
-        self.claim.as_ref().filter(|claim| claim.uid == *uid)
+        self.pvc.as_ref().filter(|pvc| pvc.uid == *uid)
     }
 
     pub(super) fn is_stopping(&self, task: &str) -> bool {
@@ -191,7 +191,7 @@ impl MemberResources {
     }
 
     pub(super) fn is_being_replaced(&self, task: &str) -> bool {
-        self.replaced_pod(task).is_some() || self.replaced_claim(task).is_some()
+        self.replaced_pod(task).is_some() || self.replaced_pvc(task).is_some()
     }
 }
 

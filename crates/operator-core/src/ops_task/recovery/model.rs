@@ -33,7 +33,7 @@ pub(super) fn wanted(allow_data_loss: bool, remove_volumes: bool) -> Recovery {
         allow_data_loss,
         remove_volumes,
         abandon_other_etcd: false,
-        claim_removal: ClaimRemoval::Automatic,
+        pvc_removal: PvcRemoval::Automatic,
         stop_timeout: SignedDuration::from_secs(60),
         pod_timeout: SignedDuration::from_secs(180),
         join_timeout: SignedDuration::from_secs(300),
@@ -110,7 +110,7 @@ impl ModelState {
         let objects = |at: usize| MemberResources {
             stage: None,
             pod: Some(held(&format!("pod-{at}"), true)),
-            claim: Some(held(&format!("claim-{at}"), false)),
+            pvc: Some(held(&format!("claim-{at}"), false)),
             lost: None,
             instruction: None,
             report: None,
@@ -199,10 +199,10 @@ impl ModelState {
     }
 
     fn wind_up(&self) -> WindUp {
-        self.wind_up_with(ClaimRemoval::Automatic)
+        self.wind_up_with(PvcRemoval::Automatic)
     }
 
-    fn wind_up_with(&self, removal: ClaimRemoval) -> WindUp {
+    fn wind_up_with(&self, removal: PvcRemoval) -> WindUp {
         let serving = self.cluster.iter().map(|it| (it.clone(), self.revision));
         wind_up(
             &RecoveryCluster {
@@ -235,23 +235,17 @@ impl ModelState {
                 self.cluster.retain(|it| it != name);
                 self.counter += 1;
                 objects.pod = Some(held(&format!("new-pod-{}", self.counter), true));
-                if objects.claim.as_ref().is_some_and(|it| it.deleting) {
-                    objects.claim = Some(held(&format!("new-claim-{}", self.counter), false));
+                if objects.pvc.as_ref().is_some_and(|it| it.deleting) {
+                    objects.pvc = Some(held(&format!("new-claim-{}", self.counter), false));
                     self.holds.insert(name.clone(), MemberData::Nothing);
                     self.broken.remove(name);
                     objects.report = None;
                 }
             }
-            Deletion::Claim(name, uid) => {
-                let claim = self
-                    .resources
-                    .get_mut(name)
-                    .unwrap()
-                    .claim
-                    .as_mut()
-                    .unwrap();
-                assert_eq!(claim.uid, *uid);
-                claim.deleting = true;
+            Deletion::Pvc(name, uid) => {
+                let pvc = self.resources.get_mut(name).unwrap().pvc.as_mut().unwrap();
+                assert_eq!(pvc.uid, *uid);
+                pvc.deleting = true;
             }
         }
     }
@@ -530,22 +524,22 @@ fn remove_volumes_replaces_all_volumes_except_the_seeds() {
     let holds = [data(2, 9, 90), data(2, 11, 110), MemberData::Nothing];
     let mut model = ModelState::of(&holds, restorable_to(100));
     let steps = model.run(&wanted(false, true), 0);
-    let claims: Vec<_> = steps
+    let pvcs: Vec<_> = steps
         .iter()
         .flat_map(deleted)
         .filter_map(|it| {
-            if let Deletion::Claim(name, uid) = it {
+            if let Deletion::Pvc(name, uid) = it {
                 return Some((name.0.as_str(), uid.as_str()));
             }
             None
         })
         .collect();
-    assert_eq!(claims, [("m-0", "claim-0"), ("m-2", "claim-2")]);
+    assert_eq!(pvcs, [("m-0", "claim-0"), ("m-2", "claim-2")]);
     let recorded = steps.iter().position(
         |it| matches!(it, RecoveryStep::Record(result) if result.recovered_from.is_some()),
     );
-    let claim = Deletion::Claim(MemberName("m-0".to_owned()), "claim-0".to_owned());
-    let gone = steps.iter().position(|it| deleted(it).contains(&claim));
+    let pvc = Deletion::Pvc(MemberName("m-0".to_owned()), "claim-0".to_owned());
+    let gone = steps.iter().position(|it| deleted(it).contains(&pvc));
     assert!(
         recorded.unwrap() < gone.unwrap(),
         "what they held is kept until the seed serves"
@@ -713,17 +707,14 @@ fn lost_volume_is_replaced_without_waiting_for_a_report() {
     };
     let instruction = joins[&MemberName("m-1".to_owned())].as_ref().unwrap();
     assert_eq!(instruction.order, Order::Hold, "the new volume comes first");
-    assert_eq!(instruction.volume, objects.claim.map(|it| it.uid));
+    assert_eq!(instruction.volume, objects.pvc.map(|it| it.uid));
     assert_eq!(instruction.pod.as_deref(), Some("new-1"));
     let other = Instruction::new(TASK, Order::Join);
     assert_eq!(joins[&MemberName("m-2".to_owned())].as_ref(), Some(&other));
     model.act(&next);
-    let claim = model.next(&wanted(false, false), true).unwrap();
-    assert!(
-        matches!(deleted(&claim), [Deletion::Claim(..)]),
-        "{claim:?}"
-    );
-    model.act(&claim);
+    let pvc = model.next(&wanted(false, false), true).unwrap();
+    assert!(matches!(deleted(&pvc), [Deletion::Pvc(..)]), "{pvc:?}");
+    model.act(&pvc);
     let pod = model.next(&wanted(false, false), true).unwrap();
     assert!(matches!(deleted(&pod), [Deletion::Pod(..)]), "{pod:?}");
     // The deletion is still pending.
@@ -1199,7 +1190,7 @@ fn member_resources_are_parsed_from_objects() {
     assert_eq!(objects.pod, Some(expected));
     assert_eq!(
         (
-            objects.claim,
+            objects.pvc,
             objects.instruction,
             objects.report,
             objects.lost
@@ -1212,17 +1203,17 @@ fn member_resources_are_parsed_from_objects() {
     ] {
         assert!(MemberResources::from_objects(Some(&pod(state)), None, None).may_run_etcd());
     }
-    let claim = |phase: &str| -> PersistentVolumeClaim {
+    let pvc = |phase: &str| -> PersistentVolumeClaim {
         serde_json::from_value(json!({ "metadata": { "uid": "c" }, "status": { "phase": phase } }))
             .unwrap()
     };
     assert!(
-        MemberResources::from_objects(None, Some(&claim("Lost")), None)
+        MemberResources::from_objects(None, Some(&pvc("Lost")), None)
             .lost
             .is_some()
     );
     assert!(
-        MemberResources::from_objects(None, Some(&claim("Bound")), None)
+        MemberResources::from_objects(None, Some(&pvc("Bound")), None)
             .lost
             .is_none()
     );
@@ -1289,7 +1280,7 @@ fn all_pods_are_deleted_in_one_step() {
 #[test]
 fn without_permission_to_delete_pvcs_only_a_lost_volume_needs_manual_intervention() {
     let wanted = Recovery {
-        claim_removal: ClaimRemoval::Manual,
+        pvc_removal: PvcRemoval::Manual,
         ..wanted(false, false)
     };
     let holds = [data(2, 9, 7), data(1, 5, 3), MemberData::Nothing];
@@ -1300,8 +1291,8 @@ fn without_permission_to_delete_pvcs_only_a_lost_volume_needs_manual_interventio
     let mut next = RecoveryStep::Compare;
     for _ in 0..40 {
         next = model.next(&wanted, true).unwrap();
-        let is_claim = |it: &Deletion| matches!(it, Deletion::Claim(..));
-        assert!(!deleted(&next).iter().any(is_claim), "{next}");
+        let is_pvc = |it: &Deletion| matches!(it, Deletion::Pvc(..));
+        assert!(!deleted(&next).iter().any(is_pvc), "{next}");
         model.act(&next);
         model.obey();
     }
@@ -1309,14 +1300,14 @@ fn without_permission_to_delete_pvcs_only_a_lost_volume_needs_manual_interventio
     let remedy = "`kubectl delete pvc name-of-claim-2`";
     assert!(next.to_string().contains(remedy), "{next}");
     let mut failed = model.clone();
-    while let WindUp::Instruct(all) = failed.wind_up_with(ClaimRemoval::Manual) {
+    while let WindUp::Instruct(all) = failed.wind_up_with(PvcRemoval::Manual) {
         failed.instruct(&all);
     }
-    let cleanup = failed.wind_up_with(ClaimRemoval::Manual);
+    let cleanup = failed.wind_up_with(PvcRemoval::Manual);
     assert!(cleanup.to_string().contains(remedy), "{cleanup}");
 
     let member = MemberName("m-2".to_owned());
-    model.delete(&Deletion::Claim(member, "claim-2".to_owned()));
+    model.delete(&Deletion::Pvc(member, "claim-2".to_owned()));
     model.run(&wanted, 0);
     assert_eq!(model.cluster.len(), 3);
 }

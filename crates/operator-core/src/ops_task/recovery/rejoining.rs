@@ -32,7 +32,7 @@ impl Recovery {
             return Ok(RecoveryStep::Instruct(joins));
         }
 
-        if let Some(awaited) = awaited_replacement(cluster, self.claim_removal) {
+        if let Some(awaited) = awaited_replacement(cluster, self.pvc_removal) {
             return self.await_join(inputs, awaited);
         }
         if let Some(awaited) = awaited_membership(cluster) {
@@ -94,10 +94,10 @@ impl Recovery {
             if member.is_being_replaced(task) {
                 return None;
             }
-        } else if member.claim.is_some() && self.needs_new_volume(cluster, name, member) {
+        } else if member.pvc.is_some() && self.needs_new_volume(cluster, name, member) {
             return Some(Instruction {
                 pod: member.pod_uid(),
-                volume: member.claim_uid(),
+                volume: member.pvc_uid(),
                 ..Instruction::new(task, Order::Hold)
             });
         }

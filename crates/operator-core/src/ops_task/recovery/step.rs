@@ -37,7 +37,7 @@ pub enum Deletion {
     /// The pod with this UID.
     Pod(MemberName, String),
     /// The PVC with this UID.
-    Claim(MemberName, String),
+    Pvc(MemberName, String),
 }
 
 impl RecoveryStep {
@@ -83,7 +83,7 @@ impl Deletion {
     fn object(&self) -> String {
         match self {
             Self::Pod(name, _) => format!("the pod of {name}"),
-            Self::Claim(name, _) => format!("the volume of {name}"),
+            Self::Pvc(name, _) => format!("the volume of {name}"),
         }
     }
 }

@@ -16,7 +16,7 @@ use super::observation::Seed;
 use super::outcome::seed_result;
 use super::seeding::serving_seed_revision;
 use super::step::{Instructions, fmt_instructions, fmt_result};
-use super::{ClaimRemoval, Deletion, RecoveryCluster};
+use super::{Deletion, PvcRemoval, RecoveryCluster};
 
 /// The next cleanup step.
 #[derive(Clone, Debug, PartialEq)]
@@ -32,7 +32,7 @@ pub enum WindUp {
 }
 
 /// Returns the next cleanup step.
-pub fn wind_up(cluster: &RecoveryCluster<'_>, removal: ClaimRemoval) -> WindUp {
+pub fn wind_up(cluster: &RecoveryCluster<'_>, removal: PvcRemoval) -> WindUp {
     if cluster.result.recovered_from.is_some() {
         return complete_joins(cluster, removal);
     }
@@ -44,7 +44,7 @@ pub fn wind_up(cluster: &RecoveryCluster<'_>, removal: ClaimRemoval) -> WindUp {
 
 /// Instructs the remaining members to join the seed. The cleanup completes the volume replacements that the task has
 /// started, but starts no other.
-fn complete_joins(cluster: &RecoveryCluster<'_>, removal: ClaimRemoval) -> WindUp {
+fn complete_joins(cluster: &RecoveryCluster<'_>, removal: PvcRemoval) -> WindUp {
     if let Some(deletion) = due_deletions(cluster, removal).into_iter().next() {
         return WindUp::Delete(deletion);
     }

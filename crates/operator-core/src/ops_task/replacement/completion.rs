@@ -43,8 +43,8 @@ impl Replacement<'_> {
     /// Waits until the new member serves with the data of a quorum. The task ends without the new member if only another
     /// operation can let it join, but never before a discarded PVC is gone.
     pub(super) fn await_new_member(&self, pinned: &ReplacementResult) -> Decision {
-        let has_old_volume = self.old_claim(pinned).is_some();
-        let may_end_early = self.discarded_claim(pinned).is_none();
+        let has_old_volume = self.old_pvc(pinned).is_some();
+        let may_end_early = self.discarded_pvc(pinned).is_none();
         let mut result = ReplacementResult {
             volume_kept: has_old_volume.then_some(true),
             ..pinned.clone()
@@ -107,18 +107,18 @@ impl Replacement<'_> {
     fn awaited_before_join(&self, pinned: &ReplacementResult) -> String {
         let pod = self.observed.pod.as_ref().map(|pod| (&pod.name, pod.phase));
 
-        match (self.old_claim(pinned), pod) {
-            (Some(claim), _) if !claim.deleting => format!(
+        match (self.old_pvc(pinned), pod) {
+            (Some(pvc), _) if !pvc.deleting => format!(
                 "{} to rejoin on its old volume, because the operator may not delete PVCs; if the volume or its node \
                  is lost, run kubectl delete pvc {} --wait=false (the webhook requires the annotation {} on the Etcd)",
                 self.observed.member,
-                claim.name,
+                pvc.name,
                 names::DISABLE_PROTECTION
             ),
             (_, Some((pod, PodPhase::Terminating | PodPhase::Stuck))) => {
                 format!("pod {pod} to terminate")
             }
-            (Some(claim), _) => format!("PVC {} to be deleted", claim.name),
+            (Some(pvc), _) => format!("PVC {} to be deleted", pvc.name),
             (None, None) => "the StatefulSet to create a new pod".to_owned(),
             (None, Some((pod, PodPhase::Unscheduled))) => {
                 format!("pod {pod} to get a node and a volume")

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use druid_upgrade::etcd::member::MemberId;
 
-use super::tests::{claim, observed, peer, pod};
+use super::tests::{observed, peer, pod, pvc};
 use super::*;
 
 /// The model's member IDs below this one belong to the replaced member.
@@ -15,7 +15,7 @@ const OLD: u8 = 0;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Entry {
     id: u8,
-    claim: u8,
+    pvc: u8,
     learner: bool,
 }
 
@@ -54,10 +54,10 @@ struct State {
     members: Members,
     pod: Option<Pod>,
     /// The UID, and whether the PVC is being deleted.
-    claim: Option<(u8, bool)>,
+    pvc: Option<(u8, bool)>,
     /// Whether the node of the old volume is down.
     is_node_lost: bool,
-    may_delete_claims: bool,
+    may_delete_pvcs: bool,
     /// The member ID and the pod UID in the task's status.
     pinned: Option<(Option<u8>, Option<u8>)>,
     /// The ID of the new member in the last comparison.
@@ -109,12 +109,12 @@ impl State {
         self
     }
 
-    fn has_old_claim(self) -> bool {
-        self.claim.is_some_and(|it| it.0 == OLD)
+    fn has_old_pvc(self) -> bool {
+        self.pvc.is_some_and(|it| it.0 == OLD)
     }
 
     fn is_node_up(self) -> bool {
-        !(self.is_node_lost && self.has_old_claim())
+        !(self.is_node_lost && self.has_old_pvc())
     }
 
     /// Returns the member ID and the pod UID that the operator has in memory.
@@ -155,10 +155,10 @@ impl State {
                     uid,
                     phase: PodPhase::Unscheduled,
                 });
-                it.claim.get_or_insert((1, false));
+                it.pvc.get_or_insert((1, false));
             })),
             Some(PodPhase::Unscheduled) => (self.is_node_up()
-                && matches!(self.claim, Some((_, false))))
+                && matches!(self.pvc, Some((_, false))))
             .then(|| enter(PodPhase::Scheduled)),
             Some(PodPhase::Terminating | PodPhase::Stuck) if self.is_node_up() => {
                 Some(self.with(|it| it.pod = None))
@@ -167,14 +167,14 @@ impl State {
             Some(PodPhase::Scheduled | PodPhase::Stuck) => None,
         });
         if matches!(
-            (self.claim, phase),
+            (self.pvc, phase),
             (Some((_, true)), None | Some(PodPhase::Unscheduled))
         ) {
-            next.push(self.with(|it| it.claim = None));
+            next.push(self.with(|it| it.pvc = None));
         }
         // An administrator follows the task's advice.
-        if !self.may_delete_claims && !self.is_node_up() && self.pinned.is_some() {
-            next.push(self.with(|it| it.claim = Some((OLD, true))));
+        if !self.may_delete_pvcs && !self.is_node_up() && self.pinned.is_some() {
+            next.push(self.with(|it| it.pvc = Some((OLD, true))));
         }
         next
     }
@@ -182,7 +182,7 @@ impl State {
     fn sidecar(self) -> Option<Self> {
         self.pod
             .filter(|it| it.phase != PodPhase::Unscheduled && self.is_node_up())?;
-        let (claim, _) = self.claim?;
+        let (pvc, _) = self.pvc?;
         let entry = match self.members.entry {
             None if self.members.others_down > 0 => None,
             None => {
@@ -193,11 +193,11 @@ impl State {
                 ]);
                 Some(Entry {
                     id,
-                    claim,
+                    pvc,
                     learner: true,
                 })
             }
-            Some(entry) if entry.claim == claim => Some(Entry {
+            Some(entry) if entry.pvc == pvc => Some(Entry {
                 learner: false,
                 ..entry
             }),
@@ -221,7 +221,7 @@ impl State {
             }),
         ];
         // The task is deleted, and another one continues.
-        if self.claim == Some((OLD, false)) {
+        if self.pvc == Some((OLD, false)) {
             next.push(crashed.with(|it| it.pinned = None));
         }
         next
@@ -238,34 +238,34 @@ impl State {
             Operator::Removes(id) => {
                 let removed = self.members.entry.take_if(|it| it.id == id);
                 require(
-                    removed.is_none_or(|it| it.claim == OLD),
+                    removed.is_none_or(|it| it.pvc == OLD),
                     "removed the replacement",
                 )?;
                 require(!self.members.leads, "removed the leader")?;
             }
-            Operator::Deletes(Some(seen), claim) => {
+            Operator::Deletes(Some(seen), pvc) => {
                 let matches = |it: Pod| {
                     it == seen || it.uid == seen.uid && seen.phase != PodPhase::Unscheduled
                 };
                 if self.pod.is_none_or(matches) {
                     let runs = self.pod.is_some_and(|it| it.phase == PodPhase::Scheduled);
-                    require(!runs || self.has_old_claim(), "stopped the replacement")?;
+                    require(!runs || self.has_old_pvc(), "stopped the replacement")?;
                     self.delete_pod();
-                    self.operator = Operator::Deletes(None, claim);
+                    self.operator = Operator::Deletes(None, pvc);
                 }
             }
             Operator::Deletes(None, uid) => {
                 require(!is_original_listed, "deleted before the removal")?;
                 require(
-                    uid.is_none_or(|it| it == OLD && self.may_delete_claims),
+                    uid.is_none_or(|it| it == OLD && self.may_delete_pvcs),
                     "deleted the wrong PVC",
                 )?;
-                self.claim = self.claim.map(|it| (it.0, it.1 || Some(it.0) == uid));
+                self.pvc = self.pvc.map(|it| (it.0, it.1 || Some(it.0) == uid));
             }
             Operator::Forces(uid) => {
                 let is_forced = self.pod.take_if(|it| it.uid == uid).is_some();
                 require(
-                    !is_forced || self.claim == Some((OLD, true)),
+                    !is_forced || self.pvc == Some((OLD, true)),
                     "two pods can mount the volume",
                 )?;
                 require(!is_original_listed, "deleted before the removal")?;
@@ -284,7 +284,7 @@ impl State {
         let seen = Observed {
             corrupt: Vec::from_iter(members.alarm.then_some(MemberId::NONE)),
             pod: seen_pod.map(|it| pod(it.uid, it.phase)),
-            claim: self.claim.map(|it| claim(it.0, it.1)),
+            pvc: self.pvc.map(|it| pvc(it.0, it.1)),
             ..observed(members.peers())
         };
         let pinned = self.pinned.map(|(id, pod)| ReplacementResult {
@@ -297,10 +297,10 @@ impl State {
             observed: &seen,
             pinned: pinned.as_ref(),
             comparison: None,
-            claim_removal: if self.may_delete_claims {
-                ClaimRemoval::Automatic
+            pvc_removal: if self.may_delete_pvcs {
+                PvcRemoval::Automatic
             } else {
-                ClaimRemoval::Manual
+                PvcRemoval::Manual
             },
         };
         let id = members.entry.map(|it| it.id);
@@ -342,15 +342,15 @@ impl State {
             Ok(Step::Remove { id, .. }) => {
                 Operator::Removes(id.0.try_into().or(Err("unknown member"))?)
             }
-            Ok(Step::Delete { pod, claim }) => Operator::Deletes(
+            Ok(Step::Delete { pod, pvc }) => Operator::Deletes(
                 seen_pod.filter(|_| pod),
-                self.claim.filter(|_| claim).map(|it| it.0),
+                self.pvc.filter(|_| pvc).map(|it| it.0),
             ),
             Ok(Step::ForceDeletePod) => Operator::Forces(seen_pod.ok_or("no pod")?.uid),
             Ok(Step::Disarm { .. }) => Operator::Disarms,
             Ok(Step::Finished(_)) => {
                 let is_new = |it: Entry| {
-                    it.id != OLD && !it.learner && (it.claim != OLD || !self.may_delete_claims)
+                    it.id != OLD && !it.learner && (it.pvc != OLD || !self.may_delete_pvcs)
                 };
                 require(
                     members.entry.is_some_and(is_new),
@@ -398,12 +398,12 @@ fn search(start: State, decide: Decide) -> Result<(), String> {
         .map_or(Ok(()), |it| Err(format!("stuck: {it:?}")))
 }
 
-fn start(others: u64, may_delete_claims: bool, faults: u8) -> State {
+fn start(others: u64, may_delete_pvcs: bool, faults: u8) -> State {
     State {
         members: Members {
             entry: Some(Entry {
                 id: OLD,
-                claim: OLD,
+                pvc: OLD,
                 learner: false,
             }),
             runs: true,
@@ -416,9 +416,9 @@ fn start(others: u64, may_delete_claims: bool, faults: u8) -> State {
             uid: OLD,
             phase: PodPhase::Scheduled,
         }),
-        claim: Some((OLD, false)),
+        pvc: Some((OLD, false)),
         is_node_lost: false,
-        may_delete_claims,
+        may_delete_pvcs,
         pinned: None,
         compared: None,
         operator: Operator::Idle,
@@ -435,8 +435,8 @@ fn replacement_is_safe_and_can_finish() {
 #[test]
 #[ignore = "slow: searches three faults and five members, where CI stops at two faults and three members"]
 fn replacement_is_safe_with_more_faults() {
-    for (others, may_delete_claims) in [(2, true), (4, true), (2, false)] {
-        assert_eq!(search(start(others, may_delete_claims, 3), decide), Ok(()));
+    for (others, may_delete_pvcs) in [(2, true), (4, true), (2, false)] {
+        assert_eq!(search(start(others, may_delete_pvcs, 3), decide), Ok(()));
     }
 }
 
@@ -451,9 +451,9 @@ fn search_finds_broken_decisions() {
             }
         })
     };
-    let without_claim_pin: Decide = |inputs| {
+    let without_pvc_pin: Decide = |inputs| {
         let pinned = inputs.pinned.map(|it| ReplacementResult {
-            old_claim_uid: inputs.observed.claim.as_ref().map(|it| it.uid.clone()),
+            old_claim_uid: inputs.observed.pvc.as_ref().map(|it| it.uid.clone()),
             ..it.clone()
         });
         decide(&ReplacementInputs {
@@ -467,7 +467,7 @@ fn search_finds_broken_decisions() {
             .starts_with("stuck")
     );
     assert!(
-        !search(start(2, true, 0), without_claim_pin)
+        !search(start(2, true, 0), without_pvc_pin)
             .unwrap_err()
             .starts_with("stuck")
     );

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 /// After the grace period, a running kubelet removes a pod within this time.
 const TERMINATION_MARGIN: SignedDuration = SignedDuration::from_secs(10);
 
-/// One observation, which must be read in the order `peers`, `pod`, `claim`.
+/// One observation, which must be read in the order `peers`, `pod`, `pvc`.
 ///
 /// The new PVC, pod and member can appear between two reads. If the PVC were read first, the observation could combine the
 /// old PVC with the new member, and the task would remove that member. If the old PVC still exists at the last read, then
@@ -25,7 +25,7 @@ pub struct Observed {
     /// The members that the active CORRUPT alarms name.
     pub corrupt: Vec<MemberId>,
     pub pod: Option<MemberPod>,
-    pub claim: Option<MemberClaim>,
+    pub pvc: Option<MemberPvc>,
     pub version_limit: Option<VersionLimit>,
 }
 
@@ -77,7 +77,7 @@ pub enum PodPhase {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberClaim {
+pub struct MemberPvc {
     pub name: String,
     pub uid: String,
     pub deleting: bool,
@@ -171,9 +171,9 @@ impl MemberPod {
     }
 }
 
-impl MemberClaim {
-    pub fn from_claim(claim: &PersistentVolumeClaim, task_created: Timestamp) -> Self {
-        let metadata = &claim.metadata;
+impl MemberPvc {
+    pub fn from_pvc(pvc: &PersistentVolumeClaim, task_created: Timestamp) -> Self {
+        let metadata = &pvc.metadata;
         let created = metadata.creation_timestamp.as_ref();
         Self {
             name: metadata.name.clone().unwrap_or_default(),

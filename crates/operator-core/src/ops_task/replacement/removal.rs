@@ -3,7 +3,7 @@
 use druid_api::ReplacementResult;
 
 use super::safety::Clearance;
-use super::{ClaimRemoval, MemberClaim, PodPhase, Replacement, ReplacementBlocker, Step};
+use super::{MemberPvc, PodPhase, PvcRemoval, Replacement, ReplacementBlocker, Step};
 
 impl Replacement<'_> {
     /// Removes the listed member, unless it is the new one.
@@ -42,11 +42,11 @@ impl Replacement<'_> {
         }
 
         let pod = self.must_delete_pod(pinned);
-        let claim = self.must_delete_claim(pinned);
-        if pod || claim {
+        let pvc = self.must_delete_pvc(pinned);
+        if pod || pvc {
             return Ok(Some(match self.clearance()? {
                 Clearance::After(step) => step,
-                Clearance::Granted { .. } => Step::Delete { pod, claim },
+                Clearance::Granted { .. } => Step::Delete { pod, pvc },
             }));
         }
 
@@ -64,21 +64,20 @@ impl Replacement<'_> {
             return false;
         };
         let has_pinned_uid = pinned.old_pod_uid.as_ref() == Some(&pod.uid);
-        let is_old_pod = has_pinned_uid && self.old_claim(pinned).is_some();
+        let is_old_pod = has_pinned_uid && self.old_pvc(pinned).is_some();
 
         match pod.phase {
             // Kubernetes keeps a deleted PVC for as long as a scheduled pod uses it.
             PodPhase::Scheduled => is_old_pod || self.loses_volume(pinned),
             // The old pod may have an outdated template. A pod that the StatefulSet created beside the old PVC gets no
             // new PVC before Kubernetes 1.27, and later only at the next sync.
-            PodPhase::Unscheduled => is_old_pod || self.observed.claim.is_none(),
+            PodPhase::Unscheduled => is_old_pod || self.observed.pvc.is_none(),
             PodPhase::Terminating | PodPhase::Stuck => false,
         }
     }
 
-    fn must_delete_claim(&self, pinned: &ReplacementResult) -> bool {
-        self.discarded_claim(pinned)
-            .is_some_and(|claim| !claim.deleting)
+    fn must_delete_pvc(&self, pinned: &ReplacementResult) -> bool {
+        self.discarded_pvc(pinned).is_some_and(|pvc| !pvc.deleting)
     }
 
     /// The pod on a lost node never finishes terminating. Its containers may still run, so if the volume were kept, two pods
@@ -90,24 +89,24 @@ impl Replacement<'_> {
     }
 
     /// Returns the pinned PVC, while it exists.
-    pub(super) fn old_claim(&self, pinned: &ReplacementResult) -> Option<&MemberClaim> {
+    pub(super) fn old_pvc(&self, pinned: &ReplacementResult) -> Option<&MemberPvc> {
         let pinned_uid = pinned.old_claim_uid.as_ref()?;
         self.observed
-            .claim
+            .pvc
             .as_ref()
-            .filter(|claim| claim.uid == *pinned_uid)
+            .filter(|pvc| pvc.uid == *pinned_uid)
     }
 
     /// Returns the pinned PVC if it is going to be deleted. Without the RBAC permission, an administrator decides that.
-    pub(super) fn discarded_claim(&self, pinned: &ReplacementResult) -> Option<&MemberClaim> {
-        let claim = self.old_claim(pinned)?;
-        let is_discarded = self.claim_removal == ClaimRemoval::Automatic || claim.deleting;
-        is_discarded.then_some(claim)
+    pub(super) fn discarded_pvc(&self, pinned: &ReplacementResult) -> Option<&MemberPvc> {
+        let pvc = self.old_pvc(pinned)?;
+        let is_discarded = self.pvc_removal == PvcRemoval::Automatic || pvc.deleting;
+        is_discarded.then_some(pvc)
     }
 
     /// Returns whether the member has no PVC, or one that is going to be deleted. Neither a listed member nor a scheduled
     /// pod can then be the new one.
     fn loses_volume(&self, pinned: &ReplacementResult) -> bool {
-        self.observed.claim.is_none() || self.discarded_claim(pinned).is_some()
+        self.observed.pvc.is_none() || self.discarded_pvc(pinned).is_some()
     }
 }

@@ -28,7 +28,7 @@ pub enum Step {
     /// running on a PVC that disappears at its next restart.
     Delete {
         pod: bool,
-        claim: bool,
+        pvc: bool,
     },
     /// Delete the observed pod without waiting for its kubelet. Its etcd may still run, but is no longer a member.
     ForceDeletePod,
@@ -52,7 +52,7 @@ impl fmt::Display for Step {
             Self::Pin(pinned) => write!(f, "Recording the IDs of {}", pinned.member),
             Self::MoveLeader { from, .. } => write!(f, "Transferring leadership from {from}"),
             Self::Remove { id, .. } => write!(f, "Removing member {id} from the cluster"),
-            Self::Delete { claim: false, .. } => f.write_str("Deleting the pod"),
+            Self::Delete { pvc: false, .. } => f.write_str("Deleting the pod"),
             Self::Delete { pod: false, .. } => f.write_str("Deleting the PVC"),
             Self::Delete { .. } => f.write_str("Deleting the pod and the PVC"),
             Self::ForceDeletePod => {

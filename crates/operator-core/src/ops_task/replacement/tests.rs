@@ -29,8 +29,8 @@ pub(super) fn pod(uid: u8, phase: PodPhase) -> MemberPod {
     }
 }
 
-pub(super) fn claim(uid: u8, deleting: bool) -> MemberClaim {
-    MemberClaim {
+pub(super) fn pvc(uid: u8, deleting: bool) -> MemberPvc {
+    MemberPvc {
         name: "data-m-0".to_owned(),
         uid: uid.to_string(),
         deleting,
@@ -44,7 +44,7 @@ pub(super) fn observed(peers: Vec<Peer>) -> Observed {
         peers: Answered::Known(peers),
         corrupt: Vec::new(),
         pod: Some(pod(0, PodPhase::Scheduled)),
-        claim: Some(claim(0, false)),
+        pvc: Some(pvc(0, false)),
         version_limit: None,
     }
 }
@@ -95,7 +95,7 @@ fn step_after(
         observed: seen,
         pinned,
         comparison: None,
-        claim_removal: ClaimRemoval::Automatic,
+        pvc_removal: PvcRemoval::Automatic,
     };
     let Ok(Step::Compare(members)) = decide(&inputs) else {
         return decide(&inputs);
@@ -106,9 +106,9 @@ fn step_after(
     })
 }
 
-fn pinned(claim: &str) -> ReplacementResult {
+fn pinned(pvc: &str) -> ReplacementResult {
     ReplacementResult {
-        old_claim_uid: Some(claim.to_owned()),
+        old_claim_uid: Some(pvc.to_owned()),
         ..ReplacementResult::default()
     }
 }
@@ -139,7 +139,7 @@ fn admission_requires_a_quorum_of_other_members_with_identical_data() {
 #[test]
 fn a_queued_duplicate_does_not_replace_the_replacement() {
     let mut seen = cluster("fLf");
-    seen.claim.as_mut().unwrap().is_newer_than_task = true;
+    seen.pvc.as_mut().unwrap().is_newer_than_task = true;
     assert_eq!(
         step(&seen, None, &[]),
         Err(ReplacementBlocker::AlreadyReplaced("m-0".into()))
@@ -237,12 +237,12 @@ fn only_a_hold_keeps_the_last_old_member_from_being_replaced() {
 #[test]
 fn a_new_alarm_requires_a_new_comparison() {
     // The next steps would be the removal, the deletion and the disarming.
-    for (members, claim) in [("dLf", "0"), ("-Lf", "0"), ("fLf", "gone")] {
+    for (members, pvc) in [("dLf", "0"), ("-Lf", "0"), ("fLf", "gone")] {
         let mut seen = cluster(members);
         seen.corrupt = vec![MemberId(2)];
 
         let before_alarm = |members: &_| comparison(members, &[]);
-        let next = step_after(&seen, Some(&pinned(claim)), before_alarm);
+        let next = step_after(&seen, Some(&pinned(pvc)), before_alarm);
         assert!(matches!(next, Ok(Step::Compare(_))), "{members}: {next:?}");
     }
 }

@@ -58,8 +58,8 @@ async fn decide(
     view: &EtcdView<'_>,
     leases: &[Lease],
 ) -> Result<PolicyDecision, ApiError> {
-    let claim = match (view.state.data_policy, view.spec().claim(0)) {
-        (None, Some(name)) => apis.claim(&view.key.namespace, &name).await?,
+    let pvc = match (view.state.data_policy, view.spec().pvc(0)) {
+        (None, Some(name)) => apis.pvc(&view.key.namespace, &name).await?,
         (Some(_), _) | (None, None) => None,
     };
 
@@ -69,7 +69,7 @@ async fn decide(
         state: view.state,
         set: view.stateful_set(),
         leases,
-        claim: claim.as_ref(),
+        pvc: pvc.as_ref(),
     };
     Ok(inputs.decide())
 }

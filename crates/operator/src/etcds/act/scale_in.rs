@@ -10,7 +10,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use kube::api::ApiResource;
 
-use super::volumes::delete_claim;
+use super::volumes::delete_pvc;
 use crate::etcds::Context;
 use crate::etcds::apis::Apis;
 use crate::etcds::observe::objects::is_leaving;
@@ -149,10 +149,10 @@ async fn delete_member_objects(
     lease: &Lease,
 ) -> Result<(), ApiError> {
     if view.spec().deletes_volumes
-        && let Some(name) = view.observed.objects.claim_of(&view.spec().pod(ordinal))
-        && let Some(claim) = apis.claim(&view.key.namespace, &name).await?
+        && let Some(name) = view.observed.objects.pvc_of(&view.spec().pod(ordinal))
+        && let Some(pvc) = apis.pvc(&view.key.namespace, &name).await?
     {
-        match delete_claim(apis, &view.key.namespace, &claim, lease).await {
+        match delete_pvc(apis, &view.key.namespace, &pvc, lease).await {
             // The permission is optional, and Gardener's role lacks it. An error would block every later step.
             Err(error) if error.status() == Some(403) => {
                 let note =

@@ -23,7 +23,7 @@ use crate::etcds::plan::version::target_version;
 use crate::request::ApiError;
 
 /// A PVC, with the ordinal of its member.
-type MemberClaim = (u16, PersistentVolumeClaim);
+type MemberPvc = (u16, PersistentVolumeClaim);
 
 /// The state of the check. The StatefulSet may be created only after `NotNeeded`.
 pub(crate) enum VolumeCheckResult {
@@ -45,8 +45,8 @@ pub(crate) async fn check_volumes(
     apis: &Apis,
     view: &EtcdView<'_>,
 ) -> Result<VolumeCheckResult, ReconcileError> {
-    let claims = existing_claims(apis, view).await?;
-    let pods = if claims.is_empty() {
+    let pvcs = existing_pvcs(apis, view).await?;
+    let pods = if pvcs.is_empty() {
         Vec::new()
     } else {
         apis.pods(view.key).await?
@@ -55,13 +55,13 @@ pub(crate) async fn check_volumes(
         return Ok(VolumeCheckResult::PodsTerminating);
     }
 
-    let uids: Vec<_> = claims.iter().filter_map(|(_, claim)| claim.uid()).collect();
+    let uids: Vec<_> = pvcs.iter().filter_map(|(_, pvc)| pvc.uid()).collect();
     let mut predecessor = view.state.predecessor.clone().unwrap_or_default();
     if predecessor.covers(&uids, view.catalog()) {
         return Ok(VolumeCheckResult::NotNeeded);
     }
 
-    let Some(jobs) = jobs(view, &claims, &pods) else {
+    let Some(jobs) = jobs(view, &pvcs, &pods) else {
         return Ok(VolumeCheckResult::NotNeeded);
     };
     if !jobs.is_empty()
@@ -72,19 +72,19 @@ pub(crate) async fn check_volumes(
 
     let failed =
         |problem: SpecError| VolumeCheckResult::Failed(refusal(view.key, problem.with_remedy()));
-    let (result, claim) = read_claims(apis, view, &claims, &jobs).await?;
+    let (result, pvc) = read_pvcs(apis, view, &pvcs, &jobs).await?;
     predecessor.is_unchecked = result == VolumeCheck::Unsupported;
     predecessor.data = match result {
         VolumeCheck::Data(data) => data,
         VolumeCheck::NoData | VolumeCheck::Unsupported => DataSummary::default(),
         VolumeCheck::Running => return Ok(VolumeCheckResult::Running),
-        VolumeCheck::Failed(why) => return Ok(failed(SpecError::VolumeCheckFailed { claim, why })),
+        VolumeCheck::Failed(why) => return Ok(failed(SpecError::VolumeCheckFailed { pvc, why })),
     };
     if let Some(problem) = predecessor.check_image(view.catalog()) {
         return Ok(failed(problem));
     }
 
-    report_data(apis, view, &claim, &predecessor.data).await;
+    report_data(apis, view, &pvc, &predecessor.data).await;
     predecessor.record_check(uids, view.catalog());
     Ok(VolumeCheckResult::Finished { predecessor, jobs })
 }
@@ -108,19 +108,19 @@ fn is_terminating(pod: &Pod) -> bool {
         .is_some_and(|it| it.0 > now())
 }
 
-async fn existing_claims(apis: &Apis, view: &EtcdView<'_>) -> Result<Vec<MemberClaim>, ApiError> {
-    let (spec, mut claims) = (view.spec(), Vec::new());
+async fn existing_pvcs(apis: &Apis, view: &EtcdView<'_>) -> Result<Vec<MemberPvc>, ApiError> {
+    let (spec, mut pvcs) = (view.spec(), Vec::new());
     for ordinal in 0..spec.replicas.max(1) {
-        if let Some(name) = spec.claim(ordinal).filter(|_| spec.has_pods()) {
-            let claim = apis.claim(&view.key.namespace, &name).await?;
-            claims.extend(claim.filter(may_have_data).map(|it| (ordinal, it)));
+        if let Some(name) = spec.pvc(ordinal).filter(|_| spec.has_pods()) {
+            let pvc = apis.pvc(&view.key.namespace, &name).await?;
+            pvcs.extend(pvc.filter(may_have_data).map(|it| (ordinal, it)));
         }
     }
-    Ok(claims)
+    Ok(pvcs)
 }
 
 /// Returns `None` if the StatefulSet cannot be rendered, which the sync reports.
-fn jobs(view: &EtcdView<'_>, claims: &[MemberClaim], pods: &[Pod]) -> Option<Vec<Job>> {
+fn jobs(view: &EtcdView<'_>, pvcs: &[MemberPvc], pods: &[Pod]) -> Option<Vec<Job>> {
     let node = |name: &str| {
         pods.iter()
             .find(|it| it.name_any() == name)?
@@ -133,36 +133,36 @@ fn jobs(view: &EtcdView<'_>, claims: &[MemberClaim], pods: &[Pod]) -> Option<Vec
         .ok()
         .and_then(|it| it.stateful_set.ok());
     let template = template_of(set.as_ref()?)?;
-    let job = |(ordinal, claim): &MemberClaim| {
+    let job = |(ordinal, pvc): &MemberPvc| {
         volume_check_job(
             &view.spec().identity,
-            claim,
+            pvc,
             node(&view.spec().pod(*ordinal)),
             template,
         )
     };
-    Some(claims.iter().map(job).collect())
+    Some(pvcs.iter().map(job).collect())
 }
 
 /// Returns the deciding result, with the name of its PVC.
-async fn read_claims(
+async fn read_pvcs(
     apis: &Apis,
     view: &EtcdView<'_>,
-    claims: &[MemberClaim],
+    pvcs: &[MemberPvc],
     jobs: &[Job],
 ) -> Result<(VolumeCheck, String), ApiError> {
     let is_skipped = view.etcd.annotations().contains_key(SKIP_VOLUME_CHECK);
     let (mut result, mut name) = (VolumeCheck::NoData, String::new());
-    for ((ordinal, claim), job) in claims.iter().zip(jobs) {
+    for ((ordinal, pvc), job) in pvcs.iter().zip(jobs) {
         let check = if is_skipped {
             VolumeCheck::Unsupported
         } else {
             run(apis, view, job).await?
         };
         if check.replaces(&result, *ordinal) {
-            (result, name) = (check, claim.name_any());
+            (result, name) = (check, pvc.name_any());
         }
-        if !result.needs_next_claim() {
+        if !result.needs_next_pvc() {
             break;
         }
     }
@@ -177,10 +177,10 @@ async fn run(apis: &Apis, view: &EtcdView<'_>, job: &Job) -> Result<VolumeCheck,
     }
 }
 
-async fn report_data(apis: &Apis, view: &EtcdView<'_>, claim: &str, data: &DataSummary) {
+async fn report_data(apis: &Apis, view: &EtcdView<'_>, pvc: &str, data: &DataSummary) {
     if let Some(version) = data.version {
         let members = data.members.join(", ");
-        let note = format!("PVC {claim} has data of etcd {version}, with the members {members}");
+        let note = format!("PVC {pvc} has data of etcd {version}, with the members {members}");
         apis.notify(view.etcd, "Start", "ExistingDataFound", &note)
             .await;
     }

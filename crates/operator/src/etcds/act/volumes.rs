@@ -2,7 +2,7 @@
 
 use druid_api::conditions::{Kind, find};
 use druid_common::clock::now;
-use druid_operator_core::etcds::{Growth, LeftoverClaim, Placement, growth, is_scheduled};
+use druid_operator_core::etcds::{Growth, LeftoverPvc, Placement, growth, is_scheduled};
 use druid_operator_core::render::SpecError;
 use druid_operator_core::spec_approval::is_reconcile_requested;
 use druid_operator_core::status::is_scale_out_reason;
@@ -15,7 +15,7 @@ use kube::api::ApiResource;
 use serde_json::json;
 
 use crate::etcds::apis::Apis;
-use crate::etcds::cache::ClaimCache;
+use crate::etcds::cache::PvcCache;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
 use crate::request::ApiError;
@@ -25,7 +25,7 @@ use crate::request::ApiError;
 pub(crate) async fn expand_volumes(
     apis: &Apis,
     view: &EtcdView<'_>,
-    cache: &mut ClaimCache,
+    cache: &mut PvcCache,
 ) -> Result<Vec<SpecError>, ReconcileError> {
     let Ok(pods) = &view.spec().pods else {
         return Ok(Vec::new());
@@ -44,20 +44,20 @@ pub(crate) async fn expand_volumes(
     let kind = ApiResource::erase::<PersistentVolumeClaim>(&());
     let (mut complete, mut problems) = (true, Vec::new());
     for ordinal in 0..view.spec().replicas {
-        let name = view.observed.objects.claim_of(&view.spec().pod(ordinal));
+        let name = view.observed.objects.pvc_of(&view.spec().pod(ordinal));
         let Some(name) = name else {
             return Ok(Vec::new());
         };
         // The watch reports when a missing PVC is created.
-        let Some(claim) = apis.claim(namespace, &name).await? else {
+        let Some(pvc) = apis.pvc(namespace, &name).await? else {
             continue;
         };
-        let uid = claim.uid().unwrap_or_default();
+        let uid = pvc.uid().unwrap_or_default();
         if cache.unexpandable.contains(&uid) {
             continue;
         }
 
-        let problem = match growth(&claim, wanted, view.observed.objects.capacity()) {
+        let problem = match growth(&pvc, wanted, view.observed.objects.capacity()) {
             Growth::Unchanged => continue,
             Growth::AwaitsBinding => {
                 complete = false;
@@ -68,7 +68,7 @@ pub(crate) async fn expand_volumes(
                 Ok(()) => continue,
                 Err(error) if error.status().is_some_and(|it| it != 409 && it < 500) => {
                     SpecError::VolumeStays {
-                        claim: name,
+                        pvc: name,
                         wanted: wanted.to_string(),
                         why: error.to_string(),
                     }
@@ -98,7 +98,7 @@ pub(crate) async fn expand_volumes(
 }
 
 /// Deletes the unused PVCs that keep the pods of a scale-out pending. Returns the remedy if the user has to do that.
-pub(crate) async fn delete_leftover_claims(
+pub(crate) async fn delete_leftover_pvcs(
     apis: &Apis,
     view: &EtcdView<'_>,
 ) -> Result<Option<String>, ApiError> {
@@ -123,18 +123,18 @@ pub(crate) async fn delete_leftover_claims(
     let placement = Placement { spec, pods, leases };
     for ordinal in 0..spec.replicas {
         let pod = placement.pending_new_pod(ordinal, listed, now());
-        let Some((pod, name)) = pod.zip(objects.claim_of(&spec.pod(ordinal))) else {
+        let Some((pod, name)) = pod.zip(objects.pvc_of(&spec.pod(ordinal))) else {
             continue;
         };
-        let Some(claim) = apis.claim(&view.key.namespace, &name).await? else {
+        let Some(pvc) = apis.pvc(&view.key.namespace, &name).await? else {
             continue;
         };
         let lease = placement.lease(ordinal);
-        let deleted = match LeftoverClaim::classify(&claim, pod, started).zip(lease) {
+        let deleted = match LeftoverPvc::classify(&pvc, pod, started).zip(lease) {
             None => continue,
-            Some((LeftoverClaim::Retained, _)) => false,
-            Some((LeftoverClaim::Unused, lease)) => {
-                match delete_claim(apis, &view.key.namespace, &claim, lease).await {
+            Some((LeftoverPvc::Retained, _)) => false,
+            Some((LeftoverPvc::Unused, lease)) => {
+                match delete_pvc(apis, &view.key.namespace, &pvc, lease).await {
                     Ok(()) => true,
                     Err(error) if error.status() == Some(403) => false,
                     Err(error) => return Err(error),
@@ -156,10 +156,10 @@ pub(crate) async fn delete_leftover_claims(
 }
 
 /// Fails with a conflict if the member's Lease has changed, because the PVC may then belong to a member that has started.
-pub(super) async fn delete_claim(
+pub(super) async fn delete_pvc(
     apis: &Apis,
     namespace: &str,
-    claim: &PersistentVolumeClaim,
+    pvc: &PersistentVolumeClaim,
     lease: &Lease,
 ) -> Result<(), ApiError> {
     let unchanged = json!({ "metadata": { "resourceVersion": lease.resource_version() } });
@@ -168,8 +168,8 @@ pub(super) async fn delete_claim(
         .await?;
     tracing::info!(
         namespace,
-        name = claim.name_any(),
+        name = pvc.name_any(),
         "deleting a PVC that no member uses"
     );
-    apis.delete(claim).await
+    apis.delete(pvc).await
 }

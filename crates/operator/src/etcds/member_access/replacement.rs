@@ -10,7 +10,7 @@ use druid_etcd::{Client, Member};
 use druid_etcd_format::call::Call;
 use druid_operator_core::etcds::RevisionHistory;
 use druid_operator_core::ops_task::replacement::{
-    Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, ReplacementBlocker, VersionLimit,
+    Health, MemberPod, MemberPvc, Observed, Peer, PodPhase, ReplacementBlocker, VersionLimit,
 };
 use druid_operator_core::ops_task::{Owner, Task, TaskFailure};
 use druid_operator_core::render::Spec;
@@ -39,7 +39,7 @@ pub(crate) struct ReplacementSurvey {
     pub(crate) members: Clients,
     pub(crate) etcd: ClusterState,
     pod: Option<Pod>,
-    claim: Option<PersistentVolumeClaim>,
+    pvc: Option<PersistentVolumeClaim>,
 }
 
 impl Cluster {
@@ -75,7 +75,7 @@ impl Cluster {
         let pod = spec.pod(ordinal);
         let no_set =
             || TaskFailure::PodsUnknown(format!("Etcd {} has no StatefulSet", self.key.name));
-        let claim = objects.claim_of(&pod).ok_or_else(no_set)?;
+        let pvc = objects.pvc_of(&pod).ok_or_else(no_set)?;
 
         let (mut members, mut etcd) = Box::pin(self.reach(&spec, &objects, false)).await?;
         let membership = Box::pin(self.membership_without(&member, &spec, &members, &etcd)).await;
@@ -90,8 +90,8 @@ impl Cluster {
 
         let pod = with_timeout("get the pod", self.pod_api().get_opt(&pod)).await;
         let pod = pod.map_err(|error| failed(&error))?;
-        let claim = self.apis.claim(&self.key.namespace, &claim).await;
-        let claim = claim.map_err(|error| failed(&error))?;
+        let pvc = self.apis.pvc(&self.key.namespace, &pvc).await;
+        let pvc = pvc.map_err(|error| failed(&error))?;
 
         let corrupt = alarms
             .iter()
@@ -103,9 +103,9 @@ impl Cluster {
             peers,
             corrupt: corrupt.map(|alarm| alarm.member).collect(),
             pod: pod.as_ref().map(|pod| MemberPod::from_pod(pod, now())),
-            claim: claim
+            pvc: pvc
                 .as_ref()
-                .map(|claim| MemberClaim::from_claim(claim, task_created)),
+                .map(|pvc| MemberPvc::from_pvc(pvc, task_created)),
             version_limit,
         };
         Ok(Ok(ReplacementSurvey {
@@ -113,7 +113,7 @@ impl Cluster {
             members,
             etcd,
             pod,
-            claim,
+            pvc,
         }))
     }
 
@@ -231,12 +231,12 @@ impl Cluster {
         ignore_not_found(deleted.map(drop))
     }
 
-    pub(crate) async fn delete_replaced_claim(
+    pub(crate) async fn delete_replaced_pvc(
         &self,
         survey: &ReplacementSurvey,
     ) -> Result<(), ApiError> {
-        match &survey.claim {
-            Some(claim) => self.apis.delete(claim).await,
+        match &survey.pvc {
+            Some(pvc) => self.apis.delete(pvc).await,
             None => Ok(()),
         }
     }

@@ -19,8 +19,8 @@ pub(crate) async fn evidence(
 
     // A single member never mounts the second PVC, which a scale-in may have left.
     let would_use_second_pvc = !has_stateful_set && spec.replicas > 1;
-    let has_second_pvc = match spec.claim(1).filter(|_| would_use_second_pvc) {
-        Some(name) => apis.claim(&key.namespace, &name).await?.is_some(),
+    let has_second_pvc = match spec.pvc(1).filter(|_| would_use_second_pvc) {
+        Some(name) => apis.pvc(&key.namespace, &name).await?.is_some(),
         None => false,
     };
     Ok(Evidence {

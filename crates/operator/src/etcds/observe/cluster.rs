@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use druid_etcd::observe::Survey;
 use druid_operator_core::pod_blocker::PodBlocker;
-use druid_operator_core::status::{ClaimWarning, Lookup};
+use druid_operator_core::status::{Lookup, PvcWarning};
 use druid_operator_core::tls::Handshakes;
 
 use super::objects::ClusterObjects;
@@ -14,7 +14,7 @@ use crate::etcds::members::clients::Certificates;
 pub(crate) struct ObservedCluster {
     pub(crate) objects: ClusterObjects,
     /// The unbound PVCs of unscheduled pods, with their warnings.
-    pub(crate) claims: Lookup<BTreeMap<String, Vec<ClaimWarning>>>,
+    pub(crate) pvcs: Lookup<BTreeMap<String, Vec<PvcWarning>>>,
     /// The pods that are denied or unschedulable, by name.
     pub(crate) pod_blockers: BTreeMap<String, PodBlocker>,
     pub(crate) certificates: Certificates,

@@ -263,7 +263,7 @@ impl ClusterObjects {
     }
 
     /// Returns the name of a pod's PVC.
-    pub(crate) fn claim_of(&self, pod: &str) -> Option<String> {
+    pub(crate) fn pvc_of(&self, pod: &str) -> Option<String> {
         let spec = self.set.as_ref()?.spec.as_ref()?;
         let template = spec.volume_claim_templates.as_ref()?.first()?;
         Some(format!("{}-{pod}", template.metadata.name.as_ref()?))

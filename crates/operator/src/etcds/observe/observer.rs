@@ -4,10 +4,10 @@ use druid_etcd::observe::Survey;
 use druid_operator_core::render::Spec;
 use druid_upgrade::etcd::cluster::Observation;
 
-use super::claims::claims;
 use super::cluster::ObservedCluster;
 use super::objects::{ClusterObjects, cluster_objects};
 use super::pod_blockers::pod_blockers;
+use super::pvcs::pvcs;
 use super::source::{add_source_process, source_members};
 use crate::etcds::Context;
 use crate::etcds::cache::ObserverCache;
@@ -195,7 +195,7 @@ async fn observe(
     cache: &mut ObserverCache,
 ) -> Box<ObservedCluster> {
     let apis = &context.apis;
-    let claims = claims(apis, &spec.identity.namespace, &objects).await;
+    let pvcs = pvcs(apis, &spec.identity.namespace, &objects).await;
     let pod_blockers = pod_blockers(apis, spec, &objects, &mut cache.denials).await;
     let certificates = certificates(apis, spec, objects.pods.values()).await;
 
@@ -220,7 +220,7 @@ async fn observe(
 
     Box::new(ObservedCluster {
         objects,
-        claims,
+        pvcs,
         pod_blockers,
         certificates,
         survey,

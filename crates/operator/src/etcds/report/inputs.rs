@@ -53,7 +53,7 @@ pub(crate) fn status_inputs(
         stateful_set: stateful_set_inputs(view),
         pods: pod_inputs(view),
         pod_blockers: view.observed.pod_blockers.clone(),
-        claims: view.observed.claims.clone(),
+        pvcs: view.observed.pvcs.clone(),
         live: is_surveyed.then(|| view.observed.survey.etcd.clone()),
         thresholds: view.settings.config.thresholds,
         running_tasks: Vec::from_iter(holder.and_then(RunningTask::from_claim)),

@@ -476,8 +476,8 @@ fn volume_expansion_blocks_no_other_work() {
         it.perform(Action::Grow(0));
         it.perform(Action::Edit(0));
         it.wait(60).await;
-        let claim = it.get("persistentvolumeclaims", "a-a-0");
-        assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "32Gi");
+        let pvc = it.get("persistentvolumeclaims", "a-a-0");
+        assert_eq!(pvc["spec"]["resources"]["requests"]["storage"], "32Gi");
         assert_eq!(it.operation("a")["state"], "Succeeded");
         it.edit(0, |it| it["spec"]["storageCapacity"] = json!("24Gi"));
         it.wait(5).await;
@@ -1045,8 +1045,8 @@ fn stalled_operator_does_not_write_a_stale_stateful_set() {
 #[test]
 fn stalled_operator_does_not_delete_the_volume_of_a_new_member() {
     case(true, async |it| {
-        let claim = |it: &Simulation| it.get("persistentvolumeclaims", "a-a-1");
-        let old = claim(it);
+        let pvc = |it: &Simulation| it.get("persistentvolumeclaims", "a-a-1");
+        let old = pvc(it);
         it.edit(0, |it| {
             it["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({ "whenScaled": "Delete" });
         });
@@ -1060,13 +1060,13 @@ fn stalled_operator_does_not_delete_the_volume_of_a_new_member() {
         it.operator.connection.hang_at(Method::GET, "a-a-1");
         it.operator.connection.goes_on_with(3);
         it.wait(8).await;
-        assert!(it.old_leader.is_some() && claim(it).is_null());
+        assert!(it.old_leader.is_some() && pvc(it).is_null());
         it.scale(0, 3);
         it.wait(5).await;
-        let new = claim(it);
+        let new = pvc(it);
         assert!(it.old_leader.is_some() && !new.is_null() && new != old);
         it.wait(30).await;
-        assert_eq!(claim(it), new);
+        assert_eq!(pvc(it), new);
     });
 }
 

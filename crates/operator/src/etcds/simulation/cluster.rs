@@ -609,16 +609,16 @@ impl FakeCluster {
         } else if !is_pending {
             self.starts(pod, version);
         }
-        let claim = set["spec"]["volumeClaimTemplates"][0].clone();
+        let pvc = set["spec"]["volumeClaimTemplates"][0].clone();
         let name = format!(
             "{}-{pod}",
-            claim["metadata"]["name"].as_str().unwrap_or_default()
+            pvc["metadata"]["name"].as_str().unwrap_or_default()
         );
         let key = ("persistentvolumeclaims".to_owned(), name);
         if !self.server.objects.contains_key(&key) {
-            let mut claim = json!({ "spec": claim["spec"], "status": { "phase": "Bound" } });
-            claim["metadata"]["labels"] = set["spec"]["selector"]["matchLabels"].clone();
-            self.server.put(key, claim, now);
+            let mut pvc = json!({ "spec": pvc["spec"], "status": { "phase": "Bound" } });
+            pvc["metadata"]["labels"] = set["spec"]["selector"]["matchLabels"].clone();
+            self.server.put(key, pvc, now);
             if let Some(scheduler) = &mut self.scheduler {
                 scheduler.volumes.remove(pod);
             }

@@ -45,7 +45,7 @@ pub(super) async fn prepare_join(
     if let Some(source) = &local {
         let tasks = task_claims(apis, &ObjectKey::of(&source.metadata)).await?;
         if let Err(refusal) = join::arbitrate(tasks, now())
-            && !has_claims(apis, spec).await?
+            && !has_pvcs(apis, spec).await?
         {
             return Ok(Some(refusal));
         }
@@ -127,7 +127,7 @@ async fn may_resume(
     refusal: &Refusal,
     source: Option<&Etcd>,
 ) -> Result<bool, ApiError> {
-    Ok(refusal.allows_resuming(source.map(Role::of)) && has_claims(apis, spec).await?)
+    Ok(refusal.allows_resuming(source.map(Role::of)) && has_pvcs(apis, spec).await?)
 }
 
 fn has_passed_check(view: &EtcdView<'_>) -> bool {
@@ -137,9 +137,9 @@ fn has_passed_check(view: &EtcdView<'_>) -> bool {
     has_joined || view.stateful_set().is_some() || !view.revisions.is_empty()
 }
 
-async fn has_claims(apis: &Apis, spec: &Spec) -> Result<bool, ApiError> {
-    for name in (0..spec.replicas).filter_map(|ordinal| spec.claim(ordinal)) {
-        if apis.claim(&spec.identity.namespace, &name).await?.is_some() {
+async fn has_pvcs(apis: &Apis, spec: &Spec) -> Result<bool, ApiError> {
+    for name in (0..spec.replicas).filter_map(|ordinal| spec.pvc(ordinal)) {
+        if apis.pvc(&spec.identity.namespace, &name).await?.is_some() {
             return Ok(true);
         }
     }

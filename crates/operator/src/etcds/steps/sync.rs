@@ -12,7 +12,7 @@ use crate::etcds::Context;
 use crate::etcds::act::budget::desired_min_available;
 use crate::etcds::act::children::{self, delete_stale_leases, owner};
 use crate::etcds::act::network_policy::{delete_disabled_policy, desired_policy};
-use crate::etcds::act::volumes::{delete_leftover_claims, expand_volumes};
+use crate::etcds::act::volumes::{delete_leftover_pvcs, expand_volumes};
 use crate::etcds::cache::{ImageChecks, SyncCache};
 use crate::etcds::desired::DesiredEtcd;
 use crate::etcds::error::ReconcileError;
@@ -120,7 +120,7 @@ impl SyncStep<'_> {
 
         let fingerprint = render_fingerprint(&view, version, plan.min_available);
         if context.in_sync.is_due(view.key, fingerprint, now()) || plan.rewrites_stateful_set {
-            cache.claims.are_in_sync = false;
+            cache.pvcs.are_in_sync = false;
             let applied = self.apply(observer, writer, plan).await;
             if !matches!(applied, Ok(Applied::All)) {
                 context.in_sync.forget(writer.key());
@@ -139,9 +139,9 @@ impl SyncStep<'_> {
         self.stage_applied_template(observer, writer, version)?;
 
         let view = writer.view(desired, observer);
-        let unexpandable = expand_volumes(&context.apis, &view, &mut cache.claims).await?;
+        let unexpandable = expand_volumes(&context.apis, &view, &mut cache.pvcs).await?;
         result.spec_errors.extend(unexpandable);
-        let remedy = delete_leftover_claims(&context.apis, &view).await?;
+        let remedy = delete_leftover_pvcs(&context.apis, &view).await?;
         result.waiting_for = remedy.map(WaitingFor::Others);
         Ok(result)
     }

@@ -199,7 +199,7 @@ impl Scope {
         deletion: &Deletion,
         joined: &Joined,
     ) -> Result<(), TaskFailure> {
-        let (Deletion::Pod(member, _) | Deletion::Claim(member, _)) = deletion;
+        let (Deletion::Pod(member, _) | Deletion::Pvc(member, _)) = deletion;
         let owner = match &self.other {
             Some(other) if joined.side_of(member) == Side::Other => other,
             Some(_) | None => &self.own,

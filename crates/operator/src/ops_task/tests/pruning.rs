@@ -173,8 +173,8 @@ async fn a_recovery_names_the_pvc_that_the_operator_may_not_delete() {
         set,
         json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata(pvc), "spec": volume }),
     ]);
-    let claim = cluster.get(&namespace, "pvc", pvc);
-    let hold = json!({ "task": task.unwrap().metadata.uid, "order": "Hold", "volume": claim["metadata"]["uid"] });
+    let pvc = cluster.get(&namespace, "pvc", pvc);
+    let hold = json!({ "task": task.unwrap().metadata.uid, "order": "Hold", "volume": pvc["metadata"]["uid"] });
     let mut lease = json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata("main-0") });
     lease["metadata"]["annotations"] = json!({ "druid.gardener.cloud/recovery": hold.to_string() });
     let rbac = "rbac.authorization.k8s.io";

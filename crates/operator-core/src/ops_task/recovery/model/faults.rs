@@ -5,10 +5,10 @@ use druid_sidecar_core::recovery::test_restore::PARTIAL;
 
 use super::*;
 
-fn deleted_claims(steps: &[RecoveryStep]) -> Vec<MemberName> {
+fn deleted_pvcs(steps: &[RecoveryStep]) -> Vec<MemberName> {
     let all = steps.iter().flat_map(deleted);
     all.filter_map(|it| match it {
-        Deletion::Claim(name, _) => Some(name.clone()),
+        Deletion::Pvc(name, _) => Some(name.clone()),
         Deletion::Pod(..) => None,
     })
     .collect()
@@ -30,7 +30,7 @@ fn recovery_succeeds_without_two_lost_nodes_and_keeps_their_claims_and_orders() 
         restorable_to(1),
     );
     (model.resources_of(1).pod, model.resources_of(2).pod) = (None, None);
-    assert_eq!(deleted_claims(&model.run(&impatient(), 0)), []);
+    assert_eq!(deleted_pvcs(&model.run(&impatient(), 0)), []);
     let summary = recovery_summary(&model.result);
     for part in ["runs without m-1, m-2", "the volume of m-2 (not reported)"] {
         assert!(summary.contains(part), "{summary}");
@@ -54,7 +54,7 @@ fn member_that_reports_after_the_seed_was_selected_keeps_its_claim() {
     model.obey();
     assert!(model.resources_of(1).reported_data(TASK).is_some());
     assert_eq!(
-        deleted_claims(&model.run(&wanted(true, true), 0)),
+        deleted_pvcs(&model.run(&wanted(true, true), 0)),
         [member(2)]
     );
     assert_eq!(model.cluster.len(), 3);
@@ -75,7 +75,7 @@ fn member_that_runs_on_a_lost_claim_is_not_stopped() {
     let mut model = ModelState::of(&[data(1, 9, 9)], Backup::Tested(point(5), None));
     (model.resources_of(0).lost, model.cluster) = (Some("lost".to_owned()), vec![member(0)]);
     let next = model.next(&restore(json!({"revision": 5})).unwrap(), true);
-    assert_eq!(next, Err(RecoveryBlocker::RunsOnLostClaim(member(0))));
+    assert_eq!(next, Err(RecoveryBlocker::RunsOnLostPvc(member(0))));
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn broken_disk_needs_allow_data_loss_and_keeps_its_claim_only_if_it_may_be_ahead
         }
         let steps = model.run(&wanted(may_be_ahead, true), 0);
         assert_eq!(seeds(&steps)[0].0, "m-1");
-        assert_eq!(deleted_claims(&steps).is_empty(), may_be_ahead);
+        assert_eq!(deleted_pvcs(&steps).is_empty(), may_be_ahead);
         assert_eq!(model.result.missing_members.is_some(), may_be_ahead);
         assert_eq!(
             model
@@ -194,7 +194,7 @@ fn corrupt_or_superseded_data_keeps_its_claim_and_its_member_joins() {
         let mut model = ModelState::of(&holds, restorable_to(150));
         let steps = model.run(&wanted(false, true), 0);
 
-        assert_eq!(deleted_claims(&steps), [member(2)]);
+        assert_eq!(deleted_pvcs(&steps), [member(2)]);
         assert_eq!(model.cluster.len(), 3);
         assert!(
             model
@@ -221,7 +221,7 @@ fn data_below_the_backup_keeps_its_claim_unless_the_histories_were_compared() {
         let steps = model.run(&wanted(false, true), 0);
 
         assert_eq!(seeds(&steps), [("m-1".to_owned(), Order::Restore)]);
-        assert_eq!(deleted_claims(&steps).is_empty(), is_kept);
+        assert_eq!(deleted_pvcs(&steps).is_empty(), is_kept);
         let loss = model.result.possible_loss.unwrap();
         assert_eq!(loss.contains("volume of m-0"), is_kept, "{loss}");
     }

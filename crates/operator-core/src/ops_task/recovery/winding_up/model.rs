@@ -117,7 +117,7 @@ impl ModelState {
                 ran: true,
                 ready: false,
             }),
-            claim: None,
+            pvc: None,
             lost: None,
             instruction: member.instruction.clone(),
             report: member.report.clone(),
@@ -172,7 +172,7 @@ impl ModelState {
             joined: &joined,
         };
         if self.ended {
-            return Some(wind_up(&cluster, ClaimRemoval::Automatic));
+            return Some(wind_up(&cluster, PvcRemoval::Automatic));
         }
         let (wanted, backup) = if self.restores {
             (
@@ -220,7 +220,7 @@ impl ModelState {
             Some(WindUp::Delete(Deletion::Pod(name, _))) => {
                 self.restart(usize::from(name.0 == "m-1"));
             }
-            Some(WindUp::Delete(Deletion::Claim(..))) => panic!("no volume goes"),
+            Some(WindUp::Delete(Deletion::Pvc(..))) => panic!("no volume goes"),
             Some(WindUp::Record(result)) => self.result = *result,
             Some(WindUp::Wait(_) | WindUp::Done) => {}
         }
@@ -495,7 +495,7 @@ fn next(
             serving: &serving,
             joined: &Joined::default(),
         },
-        ClaimRemoval::Automatic,
+        PvcRemoval::Automatic,
     )
 }
 
@@ -508,7 +508,7 @@ fn volume_is_replaced_before_its_member_joins() {
         volume: Some("claim".to_owned()),
         ..Instruction::new(TASK, Order::Hold)
     });
-    let claim = |deleting| {
+    let pvc = |deleting| {
         Some(RemovableObject {
             name: "claim".to_owned(),
             uid: "claim".to_owned(),
@@ -517,10 +517,10 @@ fn volume_is_replaced_before_its_member_joins() {
             ready: false,
         })
     };
-    let at = |claim: Option<RemovableObject>, pod: &str, deleting| {
+    let at = |pvc: Option<RemovableObject>, pod: &str, deleting| {
         next(&model, |resources| {
             let objects = resources.get_mut(&name(1)).unwrap();
-            objects.claim = claim;
+            objects.pvc = pvc;
             let held = objects.pod.as_mut().unwrap();
             (held.uid, held.deleting) = (pod.to_owned(), deleting);
         })
@@ -529,24 +529,24 @@ fn volume_is_replaced_before_its_member_joins() {
     let waits = WindUp::Wait("the volumes of m-1 to be replaced".to_owned());
     let joins = Instruction::new(TASK, Order::Join);
     let joins = WindUp::Instruct(BTreeMap::from([(name(1), Some(joins))]));
-    for (claim, pod, deleting, expected) in [
+    for (pvc, pod, deleting, expected) in [
         (
-            claim(false),
+            pvc(false),
             "pod-0",
             false,
-            goes(Deletion::Claim(name(1), "claim".to_owned())),
+            goes(Deletion::Pvc(name(1), "claim".to_owned())),
         ),
         (
-            claim(true),
+            pvc(true),
             "pod-0",
             false,
             goes(Deletion::Pod(name(1), "pod-0".to_owned())),
         ),
-        (claim(true), "pod-0", true, waits.clone()),
-        (claim(true), "pod-1", false, waits),
+        (pvc(true), "pod-0", true, waits.clone()),
+        (pvc(true), "pod-1", false, waits),
         (None, "pod-1", false, joins),
     ] {
-        assert_eq!(at(claim, pod, deleting), expected);
+        assert_eq!(at(pvc, pod, deleting), expected);
     }
 }
 

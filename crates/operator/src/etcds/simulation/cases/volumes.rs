@@ -5,16 +5,16 @@ use serde_json::{Value, json};
 
 use super::{Action, Simulation, case};
 
-const CLAIMS: &str = "persistentvolumeclaims";
+const PVCS: &str = "persistentvolumeclaims";
 
 impl Simulation {
-    fn claim_sizes(&self) -> [Value; 3] {
+    fn pvc_sizes(&self) -> [Value; 3] {
         ["a-a-0", "a-a-1", "a-a-2"]
-            .map(|name| self.get(CLAIMS, name)["spec"]["resources"]["requests"]["storage"].take())
+            .map(|name| self.get(PVCS, name)["spec"]["resources"]["requests"]["storage"].take())
     }
 
-    fn edit_claim(&self, name: &str, edit: impl FnOnce(&mut Value)) {
-        self.cluster().server.edit(CLAIMS, name, self.now, edit);
+    fn edit_pvc(&self, name: &str, edit: impl FnOnce(&mut Value)) {
+        self.cluster().server.edit(PVCS, name, self.now, edit);
     }
 }
 
@@ -26,12 +26,12 @@ fn a_replaced_pvc_is_expanded_without_another_approval() {
             etcd["metadata"]["annotations"][names::OPERATION] = json!(names::OPERATION_RECONCILE);
         });
         it.wait(10).await;
-        assert_eq!(it.claim_sizes(), ["32Gi"; 3]);
+        assert_eq!(it.pvc_sizes(), ["32Gi"; 3]);
 
-        it.delete(CLAIMS, "a-a-1".to_owned());
+        it.delete(PVCS, "a-a-1".to_owned());
         it.perform(Action::DeletePod(0, 1));
         it.wait(10).await;
-        assert_eq!(it.claim_sizes(), ["32Gi"; 3]);
+        assert_eq!(it.pvc_sizes(), ["32Gi"; 3]);
     });
 }
 
@@ -41,29 +41,29 @@ fn the_kept_pvcs_of_a_recreated_etcd_are_expanded() {
         it.recreate(|spec| spec["storageCapacity"] = json!("32Gi"))
             .await;
         it.wait(15).await;
-        assert_eq!(it.claim_sizes(), ["32Gi"; 3]);
+        assert_eq!(it.pvc_sizes(), ["32Gi"; 3]);
     });
 }
 
 #[test]
 fn a_pending_pvc_is_expanded_once_it_is_bound() {
     case(true, async |it| {
-        it.edit_claim("a-a-1", |claim| claim["status"]["phase"] = json!("Pending"));
+        it.edit_pvc("a-a-1", |pvc| pvc["status"]["phase"] = json!("Pending"));
         it.perform(Action::Grow(0));
         it.wait(5).await;
-        assert_eq!(it.claim_sizes(), ["32Gi", "16Gi", "32Gi"]);
+        assert_eq!(it.pvc_sizes(), ["32Gi", "16Gi", "32Gi"]);
 
-        it.edit_claim("a-a-1", |claim| claim["status"]["phase"] = json!("Bound"));
+        it.edit_pvc("a-a-1", |pvc| pvc["status"]["phase"] = json!("Bound"));
         it.wait(5).await;
-        assert_eq!(it.claim_sizes(), ["32Gi"; 3]);
+        assert_eq!(it.pvc_sizes(), ["32Gi"; 3]);
     });
 }
 
 #[test]
 fn a_pvc_that_another_tool_has_enlarged_is_no_error() {
     case(true, async |it| {
-        it.edit_claim("a-a-1", |claim| {
-            claim["spec"]["resources"]["requests"]["storage"] = json!("20Gi");
+        it.edit_pvc("a-a-1", |pvc| {
+            pvc["spec"]["resources"]["requests"]["storage"] = json!("20Gi");
         });
         it.wait(5).await;
         assert_eq!(it.operation("a")["state"], "Succeeded");
@@ -74,8 +74,8 @@ fn a_pvc_that_another_tool_has_enlarged_is_no_error() {
 fn a_kept_pvc_that_cannot_be_expanded_is_reported_once_and_fails_no_reconcile() {
     case(true, async |it| {
         it.perform(Action::GardenerRole);
-        it.edit_claim("a-a-1", |claim| {
-            claim["spec"]["resources"]["requests"]["storage"] = json!("10Gi");
+        it.edit_pvc("a-a-1", |pvc| {
+            pvc["spec"]["resources"]["requests"]["storage"] = json!("10Gi");
         });
         it.wait(5).await;
 
@@ -102,7 +102,7 @@ fn a_scale_in_finishes_without_the_permission_to_delete_pvcs() {
 
         assert_eq!(it.operation("a")["state"], "Succeeded");
         assert_eq!(it.get("leases", "a-1"), Value::Null);
-        assert_ne!(it.get(CLAIMS, "a-a-1"), Value::Null);
+        assert_ne!(it.get(PVCS, "a-a-1"), Value::Null);
         let events = it.cluster().server.events.join("\n");
         assert!(events.contains("PVC a-a-1"), "{events}");
         // The second Event has the same reason, and must not be merged into the first.

@@ -145,8 +145,8 @@ impl FakeCluster {
                     json!({ "waiting": { "reason": "ContainerCreating" } })
                 } else if self.registry.lacks(&it["image"]) {
                     json!({ "waiting": { "reason": "ErrImagePull" } })
-                } else if let Some(claim) = spec["volumes"][0]["persistentVolumeClaim"]["claimName"].as_str() {
-                    let (etcd, pod) = claim.split_once('-').unwrap();
+                } else if let Some(pvc) = spec["volumes"][0]["persistentVolumeClaim"]["claimName"].as_str() {
+                    let (etcd, pod) = pvc.split_once('-').unwrap();
                     let data = self.data.get(pod).map_or_else(DataSummary::default, |_| DataSummary {
                         version: self.agreed.get(etcd).copied(),
                         binary_version: Some(version(&it["image"]).minor),
