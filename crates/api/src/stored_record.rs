@@ -5,7 +5,7 @@ use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_upgrade::etcd::version::Version;
 use druid_upgrade::problem::Diagnostic as _;
 use druid_upgrade::{
-    Halt, MemberPhase, MemberProblem, Phase, Record, Replacement, Restarts, Snapshot,
+    Halt, MemberPhase, MemberProblem, MemberRestart, Phase, Record, Restarts, Snapshot,
     SnapshotState, Startup,
 };
 use jiff::Timestamp;
@@ -185,24 +185,24 @@ impl TryFrom<&SnapshotRecord> for Snapshot {
     }
 }
 
-impl From<&Replacement> for ReplacementRecord {
-    fn from(replacement: &Replacement) -> Self {
+impl From<&MemberRestart> for ReplacementRecord {
+    fn from(restart: &MemberRestart) -> Self {
         Self {
-            member: replacement.member.0.clone(),
-            from: replacement.from.version.to_string(),
-            from_template: Some(replacement.from.template.0.clone()),
-            to: replacement.to.version.to_string(),
-            to_template: Some(replacement.to.template.0.clone()),
-            since: Time::exact(replacement.since),
-            failed: replacement.failed.as_ref().map(Into::into),
+            member: restart.member.0.clone(),
+            from: restart.from.version.to_string(),
+            from_template: Some(restart.from.template.0.clone()),
+            to: restart.to.version.to_string(),
+            to_template: Some(restart.to.template.0.clone()),
+            since: Time::exact(restart.since),
+            failed: restart.failed.as_ref().map(Into::into),
         }
     }
 }
 
 impl ReplacementRecord {
-    fn read(&self, present: &TemplateHash) -> Result<Replacement, StoredError> {
+    fn read(&self, present: &TemplateHash) -> Result<MemberRestart, StoredError> {
         let (from, to) = (self.from_template.as_ref(), self.to_template.as_ref());
-        Ok(Replacement {
+        Ok(MemberRestart {
             member: MemberName(self.member.clone()),
             from: member_template(&self.from, from, present, "current.from")?,
             to: member_template(&self.to, to, present, "current.to")?,

@@ -7,7 +7,7 @@
 //! - A member that an eviction has moved to a broken version is reverted like one that the engine restarted.
 
 use super::refusal::Refusal;
-use super::{Act, Halt, MemberPhase, Phase, Replacement, Round, Step, WaitReason};
+use super::{Act, Halt, MemberPhase, MemberRestart, Phase, Round, Step, WaitReason};
 use crate::etcd::cluster::{ImageCheck, Process};
 use crate::etcd::member::MemberName;
 use crate::etcd::member_template::TemplateHash;
@@ -112,7 +112,7 @@ impl Round<'_> {
                 .is_some_and(|version| !can_join(version, others))
     }
 
-    /// Treats a member that fails on the target as the current replacement, although the engine has not restarted it.
+    /// Treats a member that fails on the target as the current member, although the engine has not restarted it.
     /// Otherwise the upgrade would wait forever for that member to become healthy.
     pub(super) fn adopt_failed_member(&mut self) -> Option<Step> {
         if self.record.direction() != Direction::Upgrade || self.record.phase == Phase::Done {
@@ -137,14 +137,14 @@ impl Round<'_> {
         self.record
             .members
             .insert(member.clone(), MemberPhase::Replacing);
-        self.record.current = Some(Replacement {
+        self.record.current = Some(MemberRestart {
             member,
             from: self.record.from.clone(),
             to: self.record.to.clone(),
             since: self.now,
             failed: None,
         });
-        self.await_replacement()
+        self.await_restart()
     }
 
     /// During a revert or the rollback of an unfinished upgrade, restarts every other member that fails on the new
@@ -182,10 +182,10 @@ impl Round<'_> {
                 is_template_reverted
             }
             (None, Direction::Upgrade) => {
-                is_template_reverted && current.is_some_and(Replacement::is_reverting)
+                is_template_reverted && current.is_some_and(MemberRestart::is_reverting)
             }
             (None, Direction::Downgrade) => {
-                // With a leader and no replacement in progress, the ordinary rules restart the member.
+                // With a leader and no restart in progress, the ordinary rules restart the member.
                 let is_blocked = current.is_some() || self.observed.etcd.leader().is_none();
                 let may_revert_template = current.is_none() && self.is_storage_migrated();
 

@@ -16,7 +16,8 @@ use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::Version;
 use crate::{
-    DesiredState, Limits, MemberPhase, Phase, Policy, Record, Replacement, Snapshot, SnapshotState,
+    DesiredState, Limits, MemberPhase, MemberRestart, Phase, Policy, Record, Snapshot,
+    SnapshotState,
 };
 
 pub const OLD: Version = Version::new(3, 4, 34);
@@ -214,7 +215,7 @@ pub fn replacing(from: Version, to: Version) -> (Record, Observation) {
     let mut record = ready(from, to);
     record.touched = true;
     record.members.insert(name(3), MemberPhase::Replacing);
-    record.current = Some(Replacement {
+    record.current = Some(MemberRestart {
         member: name(3),
         from: MemberTemplate::plain(from),
         to: MemberTemplate::plain(to),

@@ -20,7 +20,7 @@
 //! | Step | Module |
 //! |---|---|
 //! | Start an attempt. An acknowledgement or another target version ends a halt this way. | `attempt` |
-//! | Verify or revert the member that restarted last. | `replacement` |
+//! | Verify or revert the member that restarted last. | `member_restart` |
 //! | Require a recent preflight. A refusal, unlike a halt, is evaluated again. | `preconditions`, `preflight` |
 //! | Require a matching member list, no blocking alarm, healthy members and a leader. | `preconditions` |
 //! | Keep the template safe for a pod that Kubernetes recreates. | `evictions` |
@@ -55,13 +55,13 @@ pub mod flags;
 mod health;
 pub mod manual;
 pub mod member_files;
+mod member_restart;
 mod order;
 mod preconditions;
 pub mod preflight;
 pub mod problem;
 mod record;
 pub mod refusal;
-mod replacement;
 #[cfg(test)]
 mod size_tests;
 mod snapshot;
@@ -76,8 +76,8 @@ pub mod wal_replay;
 use jiff::Timestamp;
 
 pub use record::{
-    DesiredState, Limits, MemberPhase, Phase, Policy, Record, Replacement, Restarts, Snapshot,
-    SnapshotState, Startup,
+    DesiredState, Limits, MemberPhase, MemberRestart, Phase, Policy, Record, Replacement, Restarts,
+    Snapshot, SnapshotState, Startup,
 };
 pub use step::{Act, Halt, MemberProblem, Needs, Step, Wait, WaitReason};
 
@@ -142,7 +142,7 @@ impl Round<'_> {
         Self::follow_cluster_version,
         Self::revert_failed_members,
         Self::stay_halted,
-        Self::await_replacement,
+        Self::await_restart,
         Self::adopt_failed_member,
         Self::cancel_obsolete_downgrade,
         Self::finish_if_all_updated,
@@ -193,7 +193,7 @@ impl Round<'_> {
     }
 
     /// Keeps a halted attempt halted. Only a halt about a member that did not start clears itself, once that member
-    /// recovers. The member is still the current replacement then, so the next rule verifies it.
+    /// recovers. It is still the current member then, so the next rule verifies it.
     fn stay_halted(&mut self) -> Option<Step> {
         let halt = self.record.halt.clone()?;
         let has_recovered = match &halt {

@@ -8,12 +8,12 @@
 //! A member that the platform reports as down may restart sooner. Such a member does not vote, or else only its sidecar
 //! fails, which the operator reports only while all members vote.
 //!
-//! The invariant holds because of the order of `Round::RULES`. A restart is recorded as the *current replacement* before it
-//! is requested, and `replacement` blocks the later rules until that member is verified. `preconditions` then requires a
+//! The invariant holds because of the order of `Round::RULES`. A member is recorded as the *current member* before its
+//! restart is requested, and `member_restart` blocks the later rules until that member is verified. `preconditions` then requires a
 //! complete member list, healthy members and a leader before a follower or the leader is selected. An unhealthy member
 //! cannot pass those checks, so `can_restart_unhealthy` decides whether its restart is safe.
 //!
-//! `restart_down_member` and two rules in `evictions` can restart a member before the current replacement is verified, but
+//! `restart_down_member` and two rules in `evictions` can restart a member before the current member is verified, but
 //! only a member that is down or cannot join the cluster.
 //!
 //! # Order
@@ -38,7 +38,7 @@
 use std::cmp::Reverse;
 
 use super::{
-    Act, MemberPhase, MemberProblem, Phase, Replacement, Round, Startup, Step, WaitReason,
+    Act, MemberPhase, MemberProblem, MemberRestart, Phase, Round, Startup, Step, WaitReason,
 };
 use crate::etcd::cluster::{AlarmKind, Answered, Process};
 use crate::etcd::member::MemberName;
@@ -184,7 +184,7 @@ impl Round<'_> {
 
         self.worst_link_without(&follower)
             .and_then(|link| self.await_link(link))
-            .or_else(|| self.start_replacement(&follower))
+            .or_else(|| self.start_restart(&follower))
     }
 
     /// Transfers leadership to an updated member, after which the former leader restarts as a follower. The leader of a
@@ -193,7 +193,7 @@ impl Round<'_> {
         // `restart_follower` has found no candidate, so only the leader can be left.
         let leader = self.restart_candidates().next()?.clone();
         if self.is_single_member() {
-            return self.start_replacement(&leader);
+            return self.start_restart(&leader);
         }
 
         if let Some(link) = self.worst_link() {
@@ -204,7 +204,7 @@ impl Round<'_> {
 
             // Only a repair gets here. A transfer could cut off a member, whose health would then block the repair.
             if is_down {
-                return self.start_replacement(&leader);
+                return self.start_restart(&leader);
             }
         }
 
@@ -231,11 +231,11 @@ impl Round<'_> {
     /// decision restarts the member.
     pub(super) fn restart_on_target(&mut self, member: &MemberName) -> Option<Step> {
         self.update_template()
-            .or_else(|| self.start_replacement(member))
+            .or_else(|| self.start_restart(member))
     }
 
-    /// Records the member as the current replacement and restarts it. Returns `None` if the member has no process.
-    fn start_replacement(&mut self, member: &MemberName) -> Option<Step> {
+    /// Makes the member the current member, and restarts it. Returns `None` if the member has no process.
+    fn start_restart(&mut self, member: &MemberName) -> Option<Step> {
         let (Process::Running {
             incarnation,
             member_template,
@@ -278,7 +278,7 @@ impl Round<'_> {
         self.record
             .members
             .insert(member.clone(), MemberPhase::Replacing);
-        self.record.current = Some(Replacement {
+        self.record.current = Some(MemberRestart {
             member: member.clone(),
             from: member_template.clone(),
             to: self.record.to.clone(),

@@ -26,7 +26,7 @@ pub struct DesiredState {
 /// The points at which an attempt waits for the user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Policy {
-    /// Start no new replacement. A revert continues, and a member that cannot join still follows the cluster version.
+    /// Start no new restart. A revert continues, and a member that cannot join still follows the cluster version.
     pub paused: bool,
     /// Pause once this many members run the target version. Same-version updates ignore it.
     pub pause_after: Option<usize>,
@@ -94,8 +94,8 @@ pub struct Record {
     #[serde(default)]
     pub restarts: Restarts,
     /// The member that is being replaced, until it has been verified.
-    pub current: Option<Replacement>,
-    /// The running snapshot or the process of the current replacement, and the start of its timeout. The operator does
+    pub current: Option<MemberRestart>,
+    /// The running snapshot or the process of the current member, and the start of its timeout. The operator does
     /// not persist it, so the timeout restarts with the operator.
     ///
     /// Between the decision to restart an unresponsive member and the request, it names that restart.
@@ -116,7 +116,7 @@ pub struct Record {
     pub halt: Option<Halt>,
 }
 
-/// What extends the start timeout of the current replacement.
+/// What extends the start timeout of the current member.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -169,9 +169,12 @@ pub enum MemberPhase {
     PutBack,
 }
 
-/// The member that is being replaced.
+/// The earlier name of [`MemberRestart`].
+pub type Replacement = MemberRestart;
+
+/// The member that restarted last, until it is verified or reverted. It keeps its data.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Replacement {
+pub struct MemberRestart {
     pub member: MemberName,
     pub from: MemberTemplate,
     /// Only the version is binding. The rest of the template follows the current target.
@@ -311,7 +314,7 @@ impl Record {
         self.halt.is_some() && acknowledged == self.attempt
     }
 
-    /// Returns the record of the next attempt. It inherits the current replacement, because a restarted member must be
+    /// Returns the record of the next attempt. It inherits the current member, because a restarted member must be
     /// verified even if the target has changed.
     #[must_use]
     pub(super) fn next_attempt(
@@ -327,9 +330,9 @@ impl Record {
         } else {
             self.mixed
         };
-        let current = self.current.clone().map(|replacement| Replacement {
+        let current = self.current.clone().map(|restart| MemberRestart {
             since: now,
-            ..replacement
+            ..restart
         });
         Self {
             attempt: self.attempt + 1,

@@ -95,7 +95,7 @@ fn is_replacing(from: &MemberTemplate, to: &MemberTemplate) -> (Record, Observat
     let mut record = between(from, to);
     record.touched = true;
     record.members.insert(name(3), MemberPhase::Replacing);
-    record.current = Some(Replacement {
+    record.current = Some(MemberRestart {
         member: name(3),
         from: from.clone(),
         to: to.clone(),
@@ -764,7 +764,7 @@ fn without_quorum_every_crash_looping_member_gets_the_template() {
         ..want.clone()
     };
     assert_eq!(why(&step(&paused, &record, &seen)).code(), "ComingUp");
-    // A replacement that has not restarted yet does not block the other members.
+    // A current member that has not restarted yet does not block the other members.
     let mut not_restarted = seen.clone();
     not_restarted.with_template(3, &a, 1);
     assert_eq!(step(&want, &record, &not_restarted), restart(2, 1));

@@ -854,7 +854,7 @@ fn restarted_member_is_reverted_after_its_timeout() {
     let back = decide(&want(NEW), &record, &seen, late);
     assert_eq!(back.step, Step::Act(Act::SetTemplate(OLD)));
     assert_eq!(back.record.phase, Phase::PuttingBack);
-    let Some(Replacement {
+    let Some(MemberRestart {
         failed: Some(MemberProblem::Silent(_)),
         since,
         ..
@@ -1451,7 +1451,7 @@ fn crash_looping_member_fails_by_exit_count_or_timeout() {
     let (forward, mut seen) = replacing(OLD, NEW);
     seen.silent(3);
     let back = Record {
-        current: forward.current.clone().map(|current| Replacement {
+        current: forward.current.clone().map(|current| MemberRestart {
             failed: Some(MemberProblem::NoLeader),
             ..current
         }),

@@ -32,11 +32,11 @@ impl Round<'_> {
     /// its reason has the same code.
     fn wait_start(&self, why: &WaitReason) -> Timestamp {
         if let WaitReason::ComingUp { .. } = why
-            && let Some(replacement) = &self.record.current
+            && let Some(restart) = &self.record.current
         {
             return match self.record.begun {
-                Some((_, running_since)) => running_since.max(replacement.since),
-                None => replacement.since,
+                Some((_, running_since)) => running_since.max(restart.since),
+                None => restart.since,
             };
         }
 

@@ -90,14 +90,14 @@ fn snapshots() -> impl Strategy<Value = Snapshot> {
 }
 
 fn records() -> impl Strategy<Value = Record> {
-    let replacement = (
+    let member_restart = (
         names(),
         templates(),
         templates(),
         moments(),
         proptest::option::of(problems()),
     )
-        .prop_map(|(member, from, to, since, failed)| Replacement {
+        .prop_map(|(member, from, to, since, failed)| MemberRestart {
             member,
             from,
             to,
@@ -118,7 +118,7 @@ fn records() -> impl Strategy<Value = Record> {
             proptest::option::of(moments()),
         ),
         snapshots(),
-        proptest::option::of(replacement),
+        proptest::option::of(member_restart),
         members,
         proptest::option::of(("[A-Z][a-z]*", moments())),
         proptest::option::of(halts()),
@@ -231,7 +231,7 @@ fn record_without_templates_gets_the_current_template() {
             version: Version::new(3, 4, 34),
             template: TemplateHash(template.to_owned()),
         };
-        let current = Replacement {
+        let current = MemberRestart {
             member: MemberName("m-0".to_owned()),
             from: member_template.clone(),
             to: member_template.clone(),

@@ -15,7 +15,7 @@ use decisions::decide;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::version::{Direction, Version};
 use druid_upgrade::{
-    Act, DesiredState, Limits, MemberPhase, Needs, Phase, Policy, Record, Replacement,
+    Act, DesiredState, Limits, MemberPhase, MemberRestart, Needs, Phase, Policy, Record,
     SnapshotState, Step,
 };
 use jiff::{SignedDuration, Timestamp};
@@ -734,7 +734,7 @@ impl ModelState {
         &mut self,
         act: &Act,
         setup: &Setup,
-        before: Option<&Replacement>,
+        before: Option<&MemberRestart>,
     ) -> Result<(), String> {
         let want = &self.want(setup);
         if self.record.halt.is_some() && !self.reverts_failed_member(act) {

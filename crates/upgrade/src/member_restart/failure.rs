@@ -9,28 +9,28 @@ use jiff::Timestamp;
 use crate::etcd::cluster::{Answer, Process};
 use crate::etcd::member::MemberName;
 use crate::etcd::member_template::TemplateHash;
-use crate::{Act, Halt, MemberProblem, Replacement, Round, Step, WaitReason};
+use crate::{Act, Halt, MemberProblem, MemberRestart, Round, Step, WaitReason};
 
 impl Round<'_> {
     /// Waits for a replaced member that has a problem, restarts it again, reverts it, or halts.
     pub(super) fn handle_problem(
         &mut self,
-        replacement: Replacement,
+        restart: MemberRestart,
         process: &Process,
         problem: MemberProblem,
     ) -> Step {
-        self.reset_timeout_on_progress(&replacement.member);
-        let started = self.timeout_start(&replacement, process);
+        self.reset_timeout_on_progress(&restart.member);
+        let started = self.timeout_start(&restart, process);
         let is_fatal = self.is_fatal(&problem);
         let has_failed = is_fatal || self.now > self.member_deadline(started);
 
-        if self.should_abort_restart(&replacement, process, has_failed) {
+        if self.should_abort_restart(&restart, process, has_failed) {
             let reason = if has_failed {
                 problem
             } else {
                 MemberProblem::TargetChanged
             };
-            return self.start_revert(replacement, process, reason);
+            return self.start_revert(restart, process, reason);
         }
 
         // After a fatal problem, the template would probably break the next member too.
@@ -39,25 +39,23 @@ impl Round<'_> {
         }
 
         // A changed spec may fix the member, so the member gets that spec before a failure has any consequence.
-        let expected = self.expected_template(&replacement, process);
+        let expected = self.expected_template(&restart, process);
         if process
             .member_template()
             .is_some_and(|actual| *actual != expected)
         {
-            return self.restart_again(replacement, process);
+            return self.restart_again(restart, process);
         }
 
-        if template_must_match(&replacement) && self.observed.template.version != expected.version {
+        if template_must_match(&restart) && self.observed.template.version != expected.version {
             return Step::Act(Act::SetTemplate(expected.version));
         }
 
-        if has_failed
-            && let Some(step) = self.revert_or_halt(&replacement, process, problem.clone())
-        {
+        if has_failed && let Some(step) = self.revert_or_halt(&restart, process, problem.clone()) {
             return step;
         }
 
-        let member = replacement.member;
+        let member = restart.member;
         self.wait(match process {
             Process::NotStarted { why, .. } => WaitReason::NotStarted {
                 member,
@@ -76,22 +74,21 @@ impl Round<'_> {
     /// Whether the member returns to its previous version at once, because that version is the target again.
     fn should_abort_restart(
         &self,
-        replacement: &Replacement,
+        restart: &MemberRestart,
         process: &Process,
         has_failed: bool,
     ) -> bool {
         let is_target_reversed =
-            replacement.changes_version() && self.record.to.version == replacement.from.version;
-        if !is_target_reversed || replacement.is_reverting() || replacement.raises_storage_version()
-        {
+            restart.changes_version() && self.record.to.version == restart.from.version;
+        if !is_target_reversed || restart.is_reverting() || restart.raises_storage_version() {
             return false;
         }
 
         // A member that is being rolled back finishes first unless it fails, because its revert would be an upgrade without
         // a preflight or a snapshot.
-        let is_rolling_back = replacement.to.version.minor < replacement.from.version.minor;
+        let is_rolling_back = restart.to.version.minor < restart.from.version.minor;
         if is_rolling_back {
-            return has_failed && self.can_revert(replacement, process);
+            return has_failed && self.can_revert(restart, process);
         }
         true
     }
@@ -99,22 +96,22 @@ impl Round<'_> {
     /// Handles a failed member. Returns `None` if it cannot be reverted and may not be at fault.
     fn revert_or_halt(
         &mut self,
-        replacement: &Replacement,
+        restart: &MemberRestart,
         process: &Process,
         problem: MemberProblem,
     ) -> Option<Step> {
-        let member = replacement.member.clone();
+        let member = restart.member.clone();
 
-        if replacement.is_reverting() {
+        if restart.is_reverting() {
             return Some(self.halt(Halt::PutBackFailed {
                 member,
-                version: replacement.from.version,
+                version: restart.from.version,
                 problem,
             }));
         }
 
-        if self.can_revert(replacement, process) {
-            return Some(self.start_revert(replacement.clone(), process, problem));
+        if self.can_revert(restart, process) {
+            return Some(self.start_revert(restart.clone(), process, problem));
         }
 
         // A timeout is no evidence against a member that may be waiting for its peers.
@@ -127,10 +124,10 @@ impl Round<'_> {
 
     /// A revert restores only the version. The rest of the template comes from the current spec, so a same-version update
     /// has nothing to revert to.
-    fn can_revert(&self, replacement: &Replacement, process: &Process) -> bool {
-        replacement.changes_version()
-            && self.can_previous_version_read_data(replacement, process)
-            && !self.is_isolated_manual_change(replacement)
+    fn can_revert(&self, restart: &MemberRestart, process: &Process) -> bool {
+        restart.changes_version()
+            && self.can_previous_version_read_data(restart, process)
+            && !self.is_isolated_manual_change(restart)
     }
 
     /// Whether the previous version can read the member's data, now and after the restart.
@@ -138,12 +135,12 @@ impl Round<'_> {
     /// The storage version follows the cluster version, which can rise between this decision and the restart. Another member
     /// on the previous version holds the cluster version back. Without such a member, the storage version can rise at any
     /// moment, so only a crash-looping member is reverted.
-    fn can_previous_version_read_data(&self, replacement: &Replacement, process: &Process) -> bool {
-        if !replacement.raises_storage_version() {
+    fn can_previous_version_read_data(&self, restart: &MemberRestart, process: &Process) -> bool {
+        if !restart.raises_storage_version() {
             return true;
         }
 
-        let previous = replacement.from.version.minor;
+        let previous = restart.from.version.minor;
         let is_version_held = self
             .observed
             .etcd
@@ -155,26 +152,26 @@ impl Round<'_> {
 
     /// Whether the member got its previous version from a manual image change that did not cover all members. A revert
     /// would set the shared template to a version that has had neither a preflight nor a snapshot.
-    fn is_isolated_manual_change(&self, replacement: &Replacement) -> bool {
+    fn is_isolated_manual_change(&self, restart: &MemberRestart) -> bool {
         let has_unchanged_peer = self.observed.processes.iter().any(|(name, process)| {
-            *name != replacement.member && process.version() == Some(replacement.to.version)
+            *name != restart.member && process.version() == Some(restart.to.version)
         });
-        has_unchanged_peer && replacement.from.template == TemplateHash::manually_changed()
+        has_unchanged_peer && restart.from.template == TemplateHash::manually_changed()
     }
 
     fn start_revert(
         &mut self,
-        replacement: Replacement,
+        restart: MemberRestart,
         process: &Process,
         problem: MemberProblem,
     ) -> Step {
-        let replacement = Replacement {
+        let restart = MemberRestart {
             failed: Some(problem),
             since: self.now,
-            ..replacement
+            ..restart
         };
-        self.record.current = Some(replacement.clone());
-        self.restart_again(replacement, process)
+        self.record.current = Some(restart.clone());
+        self.restart_again(restart, process)
     }
 
     /// Whether waiting cannot resolve the problem.
@@ -214,12 +211,12 @@ impl Round<'_> {
     }
 
     /// Returns when the member start timeout begins. Waiting for a node, a volume or an image does not count.
-    fn timeout_start(&mut self, replacement: &Replacement, process: &Process) -> Timestamp {
+    fn timeout_start(&mut self, restart: &MemberRestart, process: &Process) -> Timestamp {
         match process {
-            Process::Absent => replacement.since,
+            Process::Absent => restart.since,
             Process::NotStarted { .. } => self.now,
             Process::Running { incarnation, .. } | Process::Failing { incarnation, .. } => {
-                self.running_since(format!("{} {incarnation}", replacement.member))
+                self.running_since(format!("{} {incarnation}", restart.member))
             }
         }
     }
@@ -231,8 +228,6 @@ impl Round<'_> {
 ///
 /// The storage version may have changed since the template was set for a revert. A pod from that template could then not
 /// read its data.
-fn template_must_match(replacement: &Replacement) -> bool {
-    replacement.is_reverting()
-        || replacement.raises_storage_version()
-        || replacement.lowers_storage_version()
+fn template_must_match(restart: &MemberRestart) -> bool {
+    restart.is_reverting() || restart.raises_storage_version() || restart.lowers_storage_version()
 }

@@ -1,5 +1,4 @@
-//! Tracks the member that restarted last, which must be verified before the attempt continues. A *replacement*
-//! replaces only the process of a member; the data stays.
+//! Tracks the member that restarted last, which must be verified before the attempt continues.
 //!
 //! A member that fails to start is reverted to its previous version; the other members keep theirs. If no revert is
 //! possible, the attempt halts. If the spec changes while the member is down, it restarts with the new template.
@@ -10,7 +9,7 @@
 mod failure;
 
 use super::{
-    Act, Halt, MemberPhase, MemberProblem, Needs, Phase, Replacement, Restarts, Round, Step,
+    Act, Halt, MemberPhase, MemberProblem, MemberRestart, Needs, Phase, Restarts, Round, Step,
     WaitReason,
 };
 use crate::etcd::cluster::{AlarmKind, Answered, DeepReads, Hashes, Process};
@@ -18,7 +17,7 @@ use crate::etcd::member::MemberName;
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::{Direction, requires_downgrade_job};
 
-impl Replacement {
+impl MemberRestart {
     pub(super) fn is_reverting(&self) -> bool {
         self.failed.is_some()
     }
@@ -38,59 +37,59 @@ impl Replacement {
 }
 
 impl Round<'_> {
-    /// Returns a step until the current replacement, if there is one, has been verified.
-    pub(super) fn await_replacement(&mut self) -> Option<Step> {
-        let replacement = self.record.current.clone()?;
-        let Some(process) = self.observed.processes.get(&replacement.member) else {
+    /// Returns a step until the current member, if there is one, has been verified.
+    pub(super) fn await_restart(&mut self) -> Option<Step> {
+        let restart = self.record.current.clone()?;
+        let Some(process) = self.observed.processes.get(&restart.member) else {
             // The member was removed by a scale-in.
             self.record.current = None;
             return None;
         };
 
         if let Some(actual) = process.member_template() {
-            let expected = self.expected_template(&replacement, process);
+            let expected = self.expected_template(&restart, process);
 
-            if replacement.is_reverting() && actual.version != expected.version {
-                return self.continue_revert(replacement, process);
+            if restart.is_reverting() && actual.version != expected.version {
+                return self.continue_revert(restart, process);
             }
 
-            let has_previous_template = *actual == replacement.from && *actual != expected;
-            if !replacement.is_reverting() && has_previous_template {
-                return self.await_shutdown(&replacement, process);
+            let has_previous_template = *actual == restart.from && *actual != expected;
+            if !restart.is_reverting() && has_previous_template {
+                return self.await_shutdown(&restart, process);
             }
         }
 
-        match self.replacement_problem(&replacement, process) {
-            None => self.verify_replacement(replacement),
-            Some(problem) => Some(self.handle_problem(replacement, process, problem)),
+        match self.restart_problem(&restart, process) {
+            None => self.verify_restart(restart),
+            Some(problem) => Some(self.handle_problem(restart, process, problem)),
         }
     }
 
     /// Handles a member that is to be reverted, but does not have its previous version yet.
-    fn continue_revert(&mut self, replacement: Replacement, process: &Process) -> Option<Step> {
-        let is_healthy = self.observed.problem(&replacement.member).is_none();
-        if replacement.failed == Some(MemberProblem::TargetChanged) && is_healthy {
+    fn continue_revert(&mut self, restart: MemberRestart, process: &Process) -> Option<Step> {
+        let is_healthy = self.observed.problem(&restart.member).is_none();
+        if restart.failed == Some(MemberProblem::TargetChanged) && is_healthy {
             // The member has started after all, so it can wait for its turn in the rollback.
             self.record.current = None;
             return None;
         }
 
-        Some(self.restart_again(replacement, process))
+        Some(self.restart_again(restart, process))
     }
 
     /// Returns the template that the replaced member should have. The engine selects only the version; the rest always
     /// comes from the current spec. A member that has already returned on the current target stays there.
-    fn expected_template(&self, replacement: &Replacement, process: &Process) -> MemberTemplate {
+    fn expected_template(&self, restart: &MemberRestart, process: &Process) -> MemberTemplate {
         let target = &self.record.to;
         let has_returned_on_target =
-            process.member_template() == Some(target) && *target != replacement.from;
+            process.member_template() == Some(target) && *target != restart.from;
 
-        let version = if replacement.is_reverting() {
-            replacement.from.version
+        let version = if restart.is_reverting() {
+            restart.from.version
         } else if has_returned_on_target {
             target.version
         } else {
-            replacement.to.version
+            restart.to.version
         };
         MemberTemplate {
             version,
@@ -100,13 +99,13 @@ impl Round<'_> {
 
     /// Handles a member that still has its previous template. If the member is healthy, the restart has not happened,
     /// and the later rules decide again.
-    fn await_shutdown(&mut self, replacement: &Replacement, process: &Process) -> Option<Step> {
-        let member = &replacement.member;
+    fn await_shutdown(&mut self, restart: &MemberRestart, process: &Process) -> Option<Step> {
+        let member = &restart.member;
         let problem = self.observed.problem(member)?;
 
         let can_restart =
             !self.desired.policy.paused && self.can_restart_unhealthy(member, &problem);
-        if can_restart && self.needs_restart_request(replacement, process) {
+        if can_restart && self.needs_restart_request(restart, process) {
             return self.restart_on_target(member);
         }
 
@@ -129,38 +128,31 @@ impl Round<'_> {
     ///
     /// The engine also decides a second time before each restart, and that decision must not mistake a hung member for a
     /// member that is shutting down. The record marks such a restart as due until it is requested.
-    fn needs_restart_request(&self, replacement: &Replacement, process: &Process) -> bool {
-        let is_overdue = self.now.duration_since(replacement.since) > self.desired.limits.wait;
+    fn needs_restart_request(&self, restart: &MemberRestart, process: &Process) -> bool {
+        let is_overdue = self.now.duration_since(restart.since) > self.desired.limits.wait;
 
         match process {
             Process::Failing { .. } | Process::NotStarted { .. } => true,
             Process::Running { incarnation, .. } => {
-                is_overdue
-                    || self
-                        .record
-                        .is_restart_due(&replacement.member, *incarnation)
+                is_overdue || self.record.is_restart_due(&restart.member, *incarnation)
             }
             Process::Absent => false,
         }
     }
 
     /// Returns the problem of a restarted member that is unhealthy, runs the wrong version or fails the probe write.
-    fn replacement_problem(
-        &self,
-        replacement: &Replacement,
-        process: &Process,
-    ) -> Option<MemberProblem> {
-        if let Some(problem) = self.observed.problem(&replacement.member) {
+    fn restart_problem(&self, restart: &MemberRestart, process: &Process) -> Option<MemberProblem> {
+        if let Some(problem) = self.observed.problem(&restart.member) {
             return Some(problem);
         }
 
-        let reported = self.observed.reported_version(&replacement.member)?;
+        let reported = self.observed.reported_version(&restart.member)?;
         if process.version() != Some(reported) {
             return Some(MemberProblem::OtherVersion(reported));
         }
 
         if let DeepReads::Member { name, write, .. } = &self.observed.deep_reads
-            && *name == replacement.member
+            && *name == restart.member
             && let Answered::Unknown(why) = write
             && !self.is_out_of_space()
         {
@@ -174,7 +166,7 @@ impl Round<'_> {
         self.observed.etcd.has_alarm(AlarmKind::NoSpace)
     }
 
-    /// Restarts an outdated member that is down while the cluster has no leader. No replacement can be verified without
+    /// Restarts an outdated member that is down while the cluster has no leader. No restart can be verified without
     /// a quorum, and the new template may restore it.
     fn restart_to_regain_quorum(&mut self) -> Option<Step> {
         if self.observed.etcd.leader().is_some() {
@@ -183,7 +175,7 @@ impl Round<'_> {
         self.restart_down_member()
     }
 
-    /// In a same-version update, restarts an outdated member that crash-loops or has not started. The replacement in
+    /// In a same-version update, restarts an outdated member that crash-loops or has not started. The restart in
     /// progress stays unverified until the final comparison, which covers all members.
     ///
     /// A CORRUPT alarm does not prevent this, because the comparison that identifies the corrupt member needs every member.
@@ -198,11 +190,11 @@ impl Round<'_> {
         self.restart_on_target(member)
     }
 
-    /// Restarts the current replacement again, to revert it or to apply a changed template. A member that is down can
+    /// Restarts the current member again, to revert it or to apply a changed template. A member that is down can
     /// restart at any time.
-    fn restart_again(&mut self, replacement: Replacement, process: &Process) -> Step {
-        let expected = self.expected_template(&replacement, process);
-        self.record.phase = if replacement.is_reverting() {
+    fn restart_again(&mut self, restart: MemberRestart, process: &Process) -> Step {
+        let expected = self.expected_template(&restart, process);
+        self.record.phase = if restart.is_reverting() {
             Phase::PuttingBack
         } else {
             Phase::Rolling
@@ -213,7 +205,7 @@ impl Round<'_> {
             return Step::Act(Act::SetTemplate(version));
         }
 
-        let member = replacement.member;
+        let member = restart.member;
         let incarnation = match *process {
             Process::Absent => {
                 return self.wait(WaitReason::ComingUp {
@@ -262,8 +254,8 @@ impl Round<'_> {
     }
 
     /// Verifies that the healthy member accepts a write and has the same hash as the other members.
-    fn verify_replacement(&mut self, replacement: Replacement) -> Option<Step> {
-        let member = replacement.member.clone();
+    fn verify_restart(&mut self, restart: MemberRestart) -> Option<Step> {
+        let member = restart.member.clone();
         let hashes = match &self.observed.deep_reads {
             DeepReads::Member {
                 name,
@@ -295,22 +287,22 @@ impl Round<'_> {
         }
 
         self.require_equal_hashes(hashes)
-            .or_else(|| self.finish_replacement(replacement))
+            .or_else(|| self.finish_restart(restart))
     }
 
-    /// Ends a verified replacement. Halts if the member was reverted from a version that is still the target.
-    fn finish_replacement(&mut self, replacement: Replacement) -> Option<Step> {
+    /// Ends a verified restart. Halts if the member was reverted from a version that is still the target.
+    fn finish_restart(&mut self, restart: MemberRestart) -> Option<Step> {
         self.record.current = None;
         // The member may have a new address, so the wait for its links starts again.
         self.record.links_awaited = None;
 
-        let Replacement {
+        let MemberRestart {
             member,
             from,
             to,
             failed,
             ..
-        } = replacement;
+        } = restart;
 
         let Some(problem) = failed else {
             // If the target has changed in the meantime, the member restarts again in its turn.
