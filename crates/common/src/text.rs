@@ -57,6 +57,12 @@ pub fn kubernetes_yaml<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> 
     yaml_as(text, serde_saphyr::options! { strict_booleans: true })
 }
 
+/// Like [`kubernetes_yaml`], for any number of documents.
+pub fn kubernetes_documents<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, YamlError> {
+    let options = serde_saphyr::options! { strict_booleans: true };
+    Ok(serde_saphyr::from_multiple_with_options(text, options)?)
+}
+
 /// Parses one document. Empty documents, such as the one after a final `---`, do not count.
 fn yaml_as<T: DeserializeOwned>(text: &str, options: Options) -> Result<T, YamlError> {
     let mut documents = serde_saphyr::from_multiple_with_options(text, options.clone())?;

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use druid_common::text;
 use druid_util::text::{boolean, is_leftover, place_in_json};
 use ini::Ini;
+pub use secret_manifest::ManifestError;
 use thiserror::Error;
 
 /// A copy of the environment variables.
@@ -125,6 +126,18 @@ pub enum CredentialError {
         path: PathBuf,
         why: String,
     },
+    #[error("{variable}: {} is not a usable Kubernetes manifest: {why}", path.display())]
+    Manifest {
+        variable: String,
+        path: PathBuf,
+        why: ManifestError,
+    },
+    #[error("{variable}: {} is not a file of NAME=VALUE lines: invalid syntax at line {line}", path.display())]
+    NotIni {
+        variable: String,
+        path: PathBuf,
+        line: usize,
+    },
     #[error("{variable}: {} is missing the required field {field:?}", path.display())]
     Missing {
         variable: String,
@@ -139,6 +152,27 @@ pub enum CredentialError {
         field: &'static str,
         remedy: &'static str,
     },
+}
+
+/// The format of a credentials file. It is decided before parsing, so that an error names a defect of that format.
+#[derive(Clone, Copy)]
+enum FileFormat {
+    Manifest,
+    /// `NAME=VALUE` lines, optionally in a `[default]` section, as the providers' command-line tools write them.
+    Ini,
+    Json,
+}
+
+impl FileFormat {
+    fn of(text: &str) -> Self {
+        if secret_manifest::is_manifest(text) {
+            Self::Manifest
+        } else if text.contains('=') && !text.trim_start().starts_with('{') {
+            Self::Ini
+        } else {
+            Self::Json
+        }
+    }
 }
 
 /// The credential fields of a provider and their origin.
@@ -171,26 +205,45 @@ impl Fields {
         if path.is_dir() {
             return Self::directory(variable, path);
         }
+
         let text = slurp(&variable, &path)?;
-        if let Some(values) = secret_manifest::fields(&text) {
-            return Ok(Self {
+        match FileFormat::of(&text) {
+            FileFormat::Manifest => Self::manifest(variable, path, &text),
+            FileFormat::Ini => Self::ini(variable, path, &text),
+            FileFormat::Json => Self::json(variable, path, &text),
+        }
+    }
+
+    fn manifest(variable: String, path: PathBuf, text: &str) -> Result<Self, CredentialError> {
+        match secret_manifest::fields(text) {
+            Ok(values) => Ok(Self {
                 variable,
                 path,
                 in_one_file: true,
                 values,
-            });
+            }),
+            Err(why) => Err(CredentialError::Manifest {
+                variable,
+                path,
+                why,
+            }),
         }
+    }
 
-        // Provider CLIs use `NAME=VALUE` lines, optionally in a `[default]` section.
-        let is_json = text.trim_start().starts_with('{') || !text.contains('=');
-        let lines = if is_json {
-            None
-        } else {
-            Ini::load_from_str_noescape(&text).ok()
+    fn ini(variable: String, path: PathBuf, text: &str) -> Result<Self, CredentialError> {
+        let lines = match Ini::load_from_str_noescape(text) {
+            Ok(lines) => lines,
+            // The parser's message may quote a secret.
+            Err(error) => {
+                let line = error.line;
+                return Err(CredentialError::NotIni {
+                    variable,
+                    path,
+                    line,
+                });
+            }
         };
-        let Some(lines) = lines else {
-            return Self::json(variable, path);
-        };
+
         let section = lines.section(Some("default"));
         let section = section.unwrap_or(lines.general_section());
         let own = |(name, value): (&str, &str)| (name.to_owned(), Ok(value.to_owned()));
@@ -202,15 +255,14 @@ impl Fields {
         })
     }
 
-    fn json(variable: String, path: PathBuf) -> Result<Self, CredentialError> {
-        let text = slurp(&variable, &path)?;
+    fn json(variable: String, path: PathBuf, text: &str) -> Result<Self, CredentialError> {
         let not_json = |why: String| CredentialError::NotJson {
             variable: variable.clone(),
             path: path.clone(),
             why,
         };
         let object: BTreeMap<String, serde_json::Value> =
-            serde_json::from_str(&text).map_err(|error| not_json(place_in_json(&error)))?;
+            serde_json::from_str(text).map_err(|error| not_json(place_in_json(&error)))?;
         let values = object
             .into_iter()
             .filter_map(|(name, value)| {
@@ -251,7 +303,8 @@ impl Fields {
             .iter()
             .find(|it| it.extension() == Some("json".as_ref()))
         {
-            return Self::json(variable, json.clone());
+            let text = slurp(&variable, json)?;
+            return Self::json(variable, json.clone(), &text);
         }
         let mut values = BTreeMap::new();
         for file in files {

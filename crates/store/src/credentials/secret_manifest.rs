@@ -1,39 +1,87 @@
-//! Reads credentials from the manifest of a Kubernetes Secret, as `kubectl get secret -o yaml` or `-o json` prints it.
+//! Reads credentials from Kubernetes manifests, as `kubectl get secret -o yaml` or `-o json` prints them.
 
 use std::collections::BTreeMap;
 use std::io;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use druid_common::text;
+use druid_common::text::{self, YamlError};
 use serde::Deserialize;
+use thiserror::Error;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Manifest {
-    kind: String,
-    #[serde(default)]
-    data: BTreeMap<String, String>,
-    #[serde(default)]
-    string_data: BTreeMap<String, String>,
+/// Why manifests provide no credentials. No variant quotes the file.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum ManifestError {
+    #[error("{0}; correct the syntax")]
+    Syntax(#[from] YamlError),
+    #[error("it has no Secret; save the output of `kubectl get secret NAME -o yaml`")]
+    NoSecret,
+    #[error("it has {0} Secrets; save only the one with the store's credentials")]
+    SeveralSecrets(usize),
 }
 
-/// Returns the decoded keys of the Secret, or `None` if the text is not a Secret.
-pub(super) fn fields(text: &str) -> Option<BTreeMap<String, io::Result<String>>> {
-    let manifest: Manifest = text::kubernetes_yaml(text).ok()?;
-    if manifest.kind != "Secret" {
-        return None;
+/// A Secret, a list, or any other object.
+#[derive(Deserialize)]
+struct Object {
+    kind: Option<String>,
+    items: Option<Vec<Self>>,
+    data: Option<Keys>,
+    #[serde(rename = "stringData")]
+    string_data: Option<Keys>,
+}
+
+type Keys = BTreeMap<String, String>;
+
+impl Object {
+    fn into_secrets(self) -> Vec<Self> {
+        if self.kind.as_deref() == Some("Secret") {
+            return vec![self];
+        }
+
+        let items = self.items.into_iter().flatten();
+        items.flat_map(Self::into_secrets).collect()
     }
+}
+
+/// Returns whether a text has the key `kind`, which every Kubernetes object has, and no provider's credentials do. It
+/// does not parse the text, so that a manifest with a syntax error is recognized too.
+pub(super) fn is_manifest(text: &str) -> bool {
+    let mut entries = text.split(['\n', '\r', '{', ',']);
+    entries.any(|entry| {
+        let key = entry
+            .split_once(':')
+            .map(|(key, _)| key.trim().trim_matches(['"', '\'']));
+        key == Some("kind")
+    })
+}
+
+/// Returns the decoded keys of the only Secret.
+pub(super) fn fields(text: &str) -> Result<BTreeMap<String, io::Result<String>>, ManifestError> {
+    let secret = only_secret(text)?;
 
     let mut fields = BTreeMap::new();
-    for (name, encoded) in manifest.data {
+    for (name, encoded) in secret.data.unwrap_or_default() {
         fields.insert(name, decode(&encoded));
     }
     // As in the API server, `stringData` overrides `data`.
-    for (name, value) in manifest.string_data {
+    for (name, value) in secret.string_data.unwrap_or_default() {
         fields.insert(name, Ok(value));
     }
-    Some(fields)
+    Ok(fields)
+}
+
+fn only_secret(text: &str) -> Result<Object, ManifestError> {
+    let documents: Vec<Object> = text::kubernetes_documents(text)?;
+    let mut secrets: Vec<_> = documents
+        .into_iter()
+        .flat_map(Object::into_secrets)
+        .collect();
+
+    match secrets.len() {
+        0 => Err(ManifestError::NoSecret),
+        1 => Ok(secrets.remove(0)),
+        count => Err(ManifestError::SeveralSecrets(count)),
+    }
 }
 
 /// The decoder's own error is dropped, because it quotes a byte of the secret.

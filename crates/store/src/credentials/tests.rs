@@ -669,3 +669,68 @@ fn saved_secret_manifest_is_decoded() {
         "{error}"
     );
 }
+
+const SECRET: &str = "apiVersion: v1\ndata:\n  accessKeyID: aWQ=\n  region: ZXU=\n  secretAccessKey: c2VjcmV0\nkind: Secret\n";
+const ETCD: &str = "apiVersion: druid.gardener.cloud/v1alpha1\nkind: Etcd\nspec: {replicas: 3}\n";
+
+fn s3_from_file(text: &str) -> Result<S3Account, CredentialError> {
+    let dir = directory(&[("file", text)]);
+    S3Account::s3(&env(&[(AWS, &dir.path().join("file"))]), StoreRole::Main)
+}
+
+fn list_of(objects: &[&str]) -> String {
+    let items: Vec<_> = objects
+        .iter()
+        .map(|object| object.trim_end().replace('\n', "\n  "))
+        .collect();
+    format!(
+        "apiVersion: v1\nitems:\n- {}\nkind: List\n",
+        items.join("\n- ")
+    )
+}
+
+#[test]
+fn only_secret_of_a_list_or_of_several_documents_is_decoded() {
+    let expected = s3_from_file(SECRET).unwrap().login;
+
+    for text in [
+        list_of(&[SECRET]),
+        list_of(&[ETCD, SECRET]),
+        format!("{SECRET}---\n{ETCD}"),
+        format!("---\n{ETCD}---\n# credentials\n{SECRET}---\n"),
+        list_of(&[SECRET]).replace('\n', "\r\n"),
+    ] {
+        let account = s3_from_file(&text).unwrap();
+        assert_eq!(
+            (account.region.as_str(), &account.login),
+            ("eu", &expected),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn unusable_file_is_refused_in_its_own_format() {
+    for (text, cause) in [
+        (ETCD.to_owned(), "it has no Secret"),
+        (
+            "apiVersion: v1\nitems: []\nkind: List\n".to_owned(),
+            "it has no Secret",
+        ),
+        (list_of(&[SECRET, SECRET]), "it has 2 Secrets"),
+        (format!("{SECRET}---\n{SECRET}"), "it has 2 Secrets"),
+        (SECRET.replace("  region", "\tregion"), "found a tab"),
+        (
+            r#"{"kind": "Secret", "data": {"secretAccessKey": "c2VjcmV0""#.to_owned(),
+            "manifest: line",
+        ),
+        (
+            "region=eu\n[default\nsecretAccessKey=c2VjcmV0".to_owned(),
+            "NAME=VALUE lines",
+        ),
+    ] {
+        let message = s3_from_file(&text).unwrap_err().to_string();
+        assert!(message.contains(cause), "{text}: {message}");
+        assert!(!message.contains("c2VjcmV0"), "{message}");
+    }
+}
