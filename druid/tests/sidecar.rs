@@ -449,6 +449,22 @@ fn the_operator_s_command_line_is_accepted() {
 }
 
 #[test]
+fn endpoints_file_is_reported_as_unsupported() {
+    let warns = |path: &str| {
+        // The invalid flag ends the sidecar before it listens.
+        let output = Command::new(cargo_bin("druid"))
+            .args(["server", "--reelection-period=10ms"])
+            .env("ENDPOINTS", path)
+            .output()
+            .unwrap();
+        String::from_utf8_lossy(&output.stderr).contains("ENDPOINTS is set")
+    };
+
+    assert!(warns("/var/etcd/endpoints"));
+    assert!(!warns(""));
+}
+
+#[test]
 fn invalid_flag_is_named_in_the_error() {
     for (arg, says) in [
         (

@@ -121,6 +121,12 @@ pub async fn run(args: Args, ignored: Vec<String>) -> ExitCode {
     for flag in ignored {
         tracing::info!("--{flag} has no effect here and is ignored");
     }
+    if std::env::var_os("ENDPOINTS").is_some_and(|path| !path.is_empty()) {
+        tracing::warn!(
+            "ENDPOINTS is set, but etcd-backup-restore's endpoints file is not supported; the sidecar finds the other \
+             members only through --service-endpoints and etcd's configuration"
+        );
+    }
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     match serve(&args).await {
         Ok(code) => code,
