@@ -16,7 +16,7 @@ pub enum Mismatch {
     )]
     Behind {
         applied: u64,
-        /// The index of the `.snap` file that etcd starts from.
+        /// The index of the raft snapshot that etcd starts from.
         start: u64,
     },
     /// etcd saves the raft index with each write. Without the index, it applies the entire WAL a second time, and either panics

@@ -6,7 +6,7 @@
 //! segment is torn if the file ends inside it, or if it is invalid and one of its sectors is all zeros because it never
 //! reached the disk. etcd 3.4 also limits the length of that record: see [`Overview::check_torn_record`].
 //!
-//! Like etcd, this module makes two passes. [`overview`] reads everything to find the `.snap` file to start from, and
+//! Like etcd, this module makes two passes. [`overview`] reads everything to find the raft snapshot to start from, and
 //! [`tail`] reads the entries after it.
 
 use std::fmt;
@@ -81,7 +81,7 @@ pub struct Overview {
     pub cluster: ClusterId,
     /// The latest hard state.
     pub state: HardState,
-    /// The positions of the recorded `.snap` files, in WAL order. The first precedes all entries.
+    /// The positions of the recorded raft snapshots, in WAL order. The first precedes all entries.
     pub snapshots: Vec<Position>,
     pub end: End,
     /// The length in the frame of a torn record, or 0.
@@ -113,7 +113,14 @@ impl Overview {
             && self.snapshots.iter().all(|position| position.index == 0)
     }
 
-    /// Returns whether etcd would start from a `.snap` file at `position`, which must be recorded and committed.
+    /// Returns the position of the last committed raft snapshot, or index 0 if there is none.
+    pub fn last_committed_snapshot(&self) -> Position {
+        let mut recorded = self.snapshots.iter().copied();
+        let last = recorded.rfind(|position| self.may_start_from(*position));
+        last.unwrap_or_default()
+    }
+
+    /// Returns whether etcd can start from the raft snapshot at `position`, which must be recorded and committed.
     pub fn may_start_from(&self, position: Position) -> bool {
         position.index <= self.state.commit && self.snapshots.contains(&position)
     }
@@ -272,7 +279,7 @@ where
     })
 }
 
-/// Reads the entries after `start`: the position of the `.snap` file that is used, or the position
+/// Reads the entries after `start`: the position of the raft snapshot that etcd starts from, or the position
 /// before all entries if there is none.
 pub fn tail<R, F>(segments: &Segments<F>, start: Position) -> Result<Tail, WalError>
 where

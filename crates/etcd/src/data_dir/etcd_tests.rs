@@ -252,6 +252,68 @@ fn newest(dir: &DataDir) -> OnDemand<i64> {
     }
 }
 
+/// Returns a stopped member whose WAL no longer starts at index 0, and its revision.
+async fn member_with_a_purged_wal(release: Release) -> (Cluster, i64) {
+    let mut cluster = Cluster::start_with(&[release], "http", &["--snapshot-count=5".to_owned()]);
+    let etcd = client(&cluster.nodes[0]);
+    let dir = DataDir::new(&cluster.nodes[0].data).unwrap();
+
+    let first_segment = last_segment(&dir);
+    while last_segment(&dir) == first_segment {
+        etcd.put(b"large", &vec![b'v'; 1 << 20], None, D)
+            .await
+            .unwrap();
+    }
+    // These writes cause a raft snapshot in the second segment.
+    let mut revision = 0;
+    for _ in 0..20 {
+        revision = etcd.put(b"key", b"value", None, D).await.unwrap();
+    }
+    drop(etcd);
+    cluster.nodes[0].stop();
+
+    fs::remove_file(first_segment).unwrap();
+    (cluster, revision)
+}
+
+/// etcd 3.8 leaves the same directory, because it writes no `.snap` files.
+#[tokio::test(flavor = "multi_thread")]
+async fn data_without_snap_files_is_classified_as_by_etcd() {
+    for (release, starts) in [(Release::V3_6_15, false), (Release::V3_7_2, true)] {
+        let (mut cluster, revision) = member_with_a_purged_wal(release).await;
+        let dir = DataDir::new(&cluster.nodes[0].data).unwrap();
+        assert_eq!(newest(&dir), OnDemand::Found(revision));
+
+        for entry in fs::read_dir(snap_dir(&dir.path)).unwrap() {
+            let path = entry.unwrap().path();
+            if path
+                .extension()
+                .is_some_and(|extension| extension == "snap")
+            {
+                fs::remove_file(path).unwrap();
+            }
+        }
+        let verdict = newest(&dir);
+
+        let (initial, token) = (cluster.initial(), cluster.token().to_owned());
+        let node = &mut cluster.nodes[0];
+        if starts {
+            assert_eq!(verdict, OnDemand::Found(revision));
+            assert!(dir.raft_state_of().unwrap().is_some());
+
+            node.begin(&initial, "existing", &token);
+            node.await_health();
+            let written = client(node).put(b"key", b"later", None, D).await.unwrap();
+            assert_eq!(written, revision + 1);
+        } else {
+            assert!(matches!(verdict, OnDemand::Broken(_)), "{verdict:?}");
+
+            node.begin(&initial, "existing", &token);
+            node.await_end();
+        }
+    }
+}
+
 /// A volume that was set back would otherwise appear to have as many later revisions as it has such requests.
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_that_change_no_key_do_not_raise_the_revision() {

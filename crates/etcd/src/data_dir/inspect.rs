@@ -19,6 +19,7 @@ use druid_sidecar_core::continuity::LocalHistory;
 use druid_sidecar_core::continuity::pending::{self, Prediction};
 use druid_sidecar_core::initialize::{LocalData, OnDemand, Probe};
 use druid_upgrade::etcd::member::MemberId;
+use druid_upgrade::etcd::version::Minor;
 use nix::fcntl::FlockArg;
 use thiserror::Error;
 
@@ -63,6 +64,9 @@ pub enum MembershipHistory {
 
 /// Enough of a WAL to determine whether it contains more than the initial members.
 const WAL_HEAD_BYTES: u64 = 64 << 10;
+
+/// The first version that reads no `.snap` file at its start.
+const STARTS_WITHOUT_SNAP_FILE: Minor = Minor::new(3, 7);
 
 /// The file names in a directory, or `None` if it does not exist.
 pub(super) type Names = Option<Vec<String>>;
@@ -208,7 +212,7 @@ impl DataDir {
             .check_torn_record(self.version_to_start(database))
             .map_err(|damage| self.stop(damage.into()))?;
 
-        let start = self.start(snaps, &overview)?;
+        let start = self.start(snaps, &overview, database)?;
         let tail: Tail = tail(&segments, start).map_err(|error| self.stop(error))?;
         let received = snaps.contains(&format!("{:016x}.snap.db", start.index));
         let newest = newest_revision(database, &tail, received);
@@ -397,15 +401,32 @@ impl DataDir {
         let snaps = names(&snap_dir(&self.path))?.unwrap_or_default();
         let segments = self.segments(&segments)?;
         let overview = overview(&segments).map_err(|error| self.stop(error))?;
-        let start = self.start(&snaps, &overview)?;
+        let database = self.read_database(Depth::LastRow)?;
+        let start = self.start(&snaps, &overview, &database.unwrap_or_else(Database::none))?;
         let members = read_members(&database_of(&self.path), stored)?;
         let state = raft_state(&segments, start, &members);
         state.map(Some).map_err(|error| self.stop(error))
     }
 
-    /// Returns the position of the `.snap` file that etcd would start from: the latest intact one that is recorded and
-    /// committed in the WAL. Without such a file, returns index 0.
-    pub(super) fn start(
+    /// Returns the position of the raft snapshot that etcd would start from.
+    ///
+    /// From 3.7 on, etcd takes it from the WAL alone, and 3.8 writes no `.snap` files. Earlier versions also need the
+    /// file, and fail without it once the earlier WAL segments are purged. An unknown version gets that stricter rule.
+    fn start(
+        &self,
+        snaps: &[String],
+        overview: &Overview,
+        database: &Database,
+    ) -> Result<Position, ReadFailure> {
+        if self.version_to_start(database) >= Some(STARTS_WITHOUT_SNAP_FILE) {
+            Ok(overview.last_committed_snapshot())
+        } else {
+            self.last_snap_file(snaps, overview)
+        }
+    }
+
+    /// Returns the position of the latest intact `.snap` file that is recorded and committed in the WAL, or index 0.
+    pub(super) fn last_snap_file(
         &self,
         snaps: &[String],
         overview: &Overview,

@@ -39,7 +39,7 @@ impl DataDir {
         let segments = self.segments(&segments)?;
         let overview = overview(&segments).map_err(|error| self.stop(error))?;
         let snaps = snap_dir(&self.path);
-        let start = self.start(&names(&snaps)?.unwrap_or_default(), &overview)?;
+        let start = self.last_snap_file(&names(&snaps)?.unwrap_or_default(), &overview)?;
         let path = snaps.join(snap_file::name(start.term, start.index));
         let file = (start.index > 0).then(|| fs::read(&path)).transpose();
         let file = file.map_err(DataDirError::io(&path))?;
