@@ -696,6 +696,13 @@ fn commands(report: &Report) -> Vec<&str> {
     acts.filter_map(|it| it.command.as_deref()).collect()
 }
 
+/// Returns the text and the command of the first step that has a command.
+fn first_action(report: &Report) -> String {
+    let mut acts = report.findings.iter().flat_map(|finding| &finding.remedy);
+    acts.find_map(|act| Some(format!("{}: {}", act.say, act.command.as_ref()?)))
+        .unwrap()
+}
+
 #[test]
 fn alarm_and_database_findings_have_commands() {
     let nothing = |_: &mut Status| {};
@@ -870,7 +877,7 @@ fn rotation_is_advised_only_for_a_managed_ca_that_is_still_valid() {
         };
         let report = diagnose(&seen, now());
         assert!(
-            commands(&report)[0].contains(advice),
+            first_action(&report).contains(advice),
             "{:?}",
             commands(&report)
         );
@@ -1519,7 +1526,7 @@ fn false_conditions_are_findings() {
             now(),
         );
         assert_eq!(codes(&report), [code]);
-        assert!(commands(&report)[0].contains(command));
+        assert!(first_action(&report).contains(command));
     }
 }
 

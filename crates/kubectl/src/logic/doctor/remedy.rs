@@ -126,11 +126,15 @@ impl Target<'_> {
         format!("kubectl {what} -n {}", self.namespace)
     }
 
-    /// Returns a command that reads or edits the Etcd, with the field as a comment.
-    fn edit(self, field: &str, verb: &str) -> String {
-        let (verb, flags) = verb.split_once(' ').unwrap_or((verb, ""));
-        let command = self.kubectl(&format!("{verb} etcd {} {flags}", self.name));
-        format!("{}  # {field}", command.replace("  ", " "))
+    /// The field is in the text, because interactive zsh passes a comment after the command as arguments.
+    fn edit(self, say: &str, field: &str) -> Act {
+        let command = self.kubectl(&format!("edit etcd {}", self.name));
+        run(&format!("{say} ({field})"), command)
+    }
+
+    fn show(self, say: &str, field: &str) -> Act {
+        let command = self.kubectl(&format!("get etcd {} -o yaml", self.name));
+        run(&format!("{say} ({field})"), command)
     }
 
     fn reconciliation(self, say: &str, verb: &str) -> Vec<Act> {
@@ -141,9 +145,9 @@ impl Target<'_> {
     fn data_lost(self) -> Vec<Act> {
         vec![
             only("restart the clients that watch, because the revision has returned to 1"),
-            run(
+            self.edit(
                 "if the data matters, configure a backup store",
-                self.edit("spec.backup.store", "edit"),
+                "spec.backup.store",
             ),
         ]
     }
@@ -202,12 +206,9 @@ impl Target<'_> {
             _ => "spec.backup.resources",
         };
         vec![
-            run(
-                &format!(
+            self.edit(&format!(
                     "raise the memory limit of the container {container}; if the spec has none, a LimitRange sets it"
-                ),
-                self.edit(field, "edit"),
-            ),
+                ), field),
             self.restart(
                 "if you have changed only a LimitRange, recreate the pod",
                 pod,
@@ -446,10 +447,7 @@ impl Target<'_> {
 
     fn managed_certificate(self) -> Vec<Act> {
         vec![
-            run(
-                "the operator replaces this certificate unless its CA is lost or has expired; read its errors",
-                self.edit("status.lastErrors", "get -o yaml"),
-            ),
+            self.show("the operator replaces this certificate unless its CA is lost or has expired; read its errors", "status.lastErrors"),
             operator(),
         ]
     }
@@ -458,7 +456,7 @@ impl Target<'_> {
     fn managed_ca(self, has_expired: bool) -> Vec<Act> {
         if has_expired {
             let say = SpecError::ManagedCaExpired.remedy();
-            return vec![run(&say, self.edit("spec.replicas", "edit"))];
+            return vec![self.edit(&say, "spec.replicas")];
         }
         vec![run(
             "rotate the CAs before they expire; applications must reload their Secret twice",
@@ -500,9 +498,9 @@ impl Target<'_> {
 
     fn missing_key(self) -> Vec<Act> {
         vec![
-            run(
+            self.show(
                 "add the previous key to the Secret under another name, and keep the current key",
-                self.edit("spec.backup.encryption.secretRef", "get -o yaml"),
+                "spec.backup.encryption.secretRef",
             ),
             run(
                 "only if that key is lost, delete these snapshots from the store; to list them",
@@ -513,10 +511,7 @@ impl Target<'_> {
 
     fn failing_backups(self) -> Vec<Act> {
         vec![
-            run(
-                "fix the reported error in the store or in its Secret; the sidecar retries automatically",
-                self.edit("spec.backup.store", "get -o yaml"),
-            ),
+            self.show("fix the reported error in the store or in its Secret; the sidecar retries automatically", "spec.backup.store"),
             run(
                 "then confirm the fix",
                 self.druid("snapshot", "--full --wait"),
@@ -617,9 +612,9 @@ impl Target<'_> {
     }
 
     fn quota(self) -> Act {
-        run(
+        self.edit(
             "if the data needs more space, raise the quota; members restart one at a time",
-            self.edit("spec.etcd.quota", "edit"),
+            "spec.etcd.quota",
         )
     }
 
@@ -642,19 +637,13 @@ impl Target<'_> {
     }
 
     fn tls(self, fields: &str) -> Vec<Act> {
-        vec![run(
-            "set spec.tls.managed: true, or issue certificates and reference their Secrets in the spec",
-            self.edit(fields, "edit"),
-        )]
+        vec![self.edit("set spec.tls.managed: true, or issue certificates and reference their Secrets in the spec", fields)]
     }
 
     fn upgrade(self) -> Vec<Act> {
         vec![
             run("check for upgrade blockers", self.druid("preflight", "")),
-            run(
-                "then upgrade",
-                self.edit("spec.upgrade.version: \"3.5\"", "edit"),
-            ),
+            self.edit("then upgrade", "spec.upgrade.version: \"3.5\""),
         ]
     }
 
@@ -694,40 +683,34 @@ impl Finding {
             Self::CertificateExpired { secret, key, .. }
             | Self::CertificateExpires { secret, key, .. }
             | Self::NoCertificate { secret, key } => of.certificate(secret, key),
-            Self::TlsHandshakeFailed(_) => vec![run("check the TLS Secrets", of.edit("spec.etcd", "get -o yaml"))],
-            Self::AuthenticationNotReady(_) => vec![run("follow the message, and docs/guides/authentication.md", of.edit("spec.auth", "edit"))],
+            Self::TlsHandshakeFailed(_) => vec![of.show("check the TLS Secrets", "spec.etcd")],
+            Self::AuthenticationNotReady(_) => vec![of.edit("follow the message, and docs/guides/authentication.md", "spec.auth")],
             Self::SecretMissing { secret, holds_backup_key } => of.secret(secret, *holds_backup_key),
             Self::SecretTerminating { secret, .. } => of.recreate_secret(secret),
             Self::BackupNotRestorable(_) => of.snapshot("take a full snapshot now, which starts a new chain"),
             Self::BackupKeyMissing { .. } => of.missing_key(),
             Self::BackupOld { cause: BackupFault::Failing(_), quorate: true } => of.failing_backups(),
-            Self::BackupOld { cause: BackupFault::Hibernated(_), .. } => vec![run("resume the Etcd until its backups are current", of.edit("spec.replicas", "edit"))],
+            Self::BackupOld { cause: BackupFault::Hibernated(_), .. } => vec![of.edit("resume the Etcd until its backups are current", "spec.replicas")],
             Self::BackupOld { quorate: true, .. } => of.snapshot("take a full snapshot now"),
             Self::BackupOld { quorate: false, .. } => of.snapshot("take a full snapshot as soon as quorum is restored"),
             Self::RestoreTestFailed(_) => vec![run("take a full snapshot and test it", of.druid("verify", "--full --wait"))],
             Self::RestoreTestInconclusive(_) => vec![run("fix the cause, then repeat the test", of.druid("verify", "--wait"))],
             Self::BackupHistoryConflict(_) => vec![only(HISTORY_CONFLICT_REMEDY)],
-            Self::SecondaryBackupFailing(_) => vec![run("fix the cause; the sidecar retries the copy", of.edit("spec.backup.secondaryStore", "edit"))],
-            Self::VolumeTooSmall(_) => vec![run("expand the volumes", of.edit("spec.storageCapacity", "edit"))],
+            Self::SecondaryBackupFailing(_) => vec![of.edit("fix the cause; the sidecar retries the copy", "spec.backup.secondaryStore")],
+            Self::VolumeTooSmall(_) => vec![of.edit("expand the volumes", "spec.storageCapacity")],
             Self::MemberDown { pod, responds, is_replaceable, .. } => of.member_down(pod, *responds, *is_replaceable),
             Self::JoinBlocked { blocker, is_replaceable, .. } => of.member_down(blocker, false, *is_replaceable),
-            Self::LocalStoreOnSeveralNodes(risk) | Self::StoreWithoutProvider(risk) => vec![run(&risk.remedy(), of.edit("spec.backup.store", "edit"))],
-            Self::VersionEndOfLife(risk) => vec![run(&risk.remedy(), of.edit("spec.upgrade.version", "edit"))],
-            Self::QuorumOnOneNode(risk) => vec![run(&risk.remedy(), of.edit("spec.schedulingConstraints", "edit"))],
+            Self::LocalStoreOnSeveralNodes(risk) | Self::StoreWithoutProvider(risk) => vec![of.edit(&risk.remedy(), "spec.backup.store")],
+            Self::VersionEndOfLife(risk) => vec![of.edit(&risk.remedy(), "spec.upgrade.version")],
+            Self::QuorumOnOneNode(risk) => vec![of.edit(&risk.remedy(), "spec.schedulingConstraints")],
             Self::PodNotReady(pod) => of.repair_pod(pod),
             Self::SidecarUnresponsive { pod } => of.unresponsive_sidecar(pod),
             Self::OperationInProgress { .. } => vec![run("no action needed; follow the progress", of.druid("status", ""))],
-            Self::Stalled(_) => vec![run(
-                "remove the cause, or revert the last change of the spec; the operator then continues",
-                of.edit("status.conditions", "get -o yaml"),
-            )],
-            Self::OperatorFailed(_) => vec![run(
-                "fix the reported error; the operator retries automatically",
-                of.edit("status.lastErrors", "get -o yaml"),
-            )],
+            Self::Stalled(_) => vec![of.show("remove the cause, or revert the last change of the spec; the operator then continues", "status.conditions")],
+            Self::OperatorFailed(_) => vec![of.show("fix the reported error; the operator retries automatically", "status.lastErrors")],
             Self::OperatorDown { namespace, lease, .. } => start_operator(namespace, lease),
             Self::OperatorSilent(_) => vec![operator()],
-            Self::Spec(problem) => vec![run(&problem.remedy(), of.edit("spec", "edit"))],
+            Self::Spec(problem) => vec![of.edit(&problem.remedy(), "spec")],
             Self::NearQuota { fragmented: true, .. } | Self::Fragmented { .. } => {
                 vec![of.defragment("defragment the members, one at a time")]
             }
@@ -769,7 +752,7 @@ impl Finding {
             Self::LinkSettling(_) => vec![only("no action needed yet: the link to a new pod can take 45 s to come up")],
             Self::LinkDown(_) => vec![run(LINK_REMEDY, of.kubectl("get networkpolicies"))],
             Self::ApiServerUnreachable { .. } => vec![run(EGRESS_REMEDY, of.kubectl("get networkpolicies"))],
-            Self::NoStore => vec![run("configure a backup store", of.edit("spec.backup.store", "edit"))],
+            Self::NoStore => vec![of.edit("configure a backup store", "spec.backup.store")],
             Self::StorePublic(_) => vec![only(PUBLIC_STORE_REMEDY)],
             Self::StoreCredentialsWide => vec![only(WIDE_CREDENTIALS_REMEDY)],
             Self::NoTls { fields } => of.tls(&fields.join(", ")),

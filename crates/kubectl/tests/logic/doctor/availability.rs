@@ -144,7 +144,11 @@ fn oom_kill_is_named_with_the_limit_to_raise() {
 
         assert_eq!(codes(&report), [code]);
         assert!(report.findings[0].what.contains("OOMKilled"));
-        assert!(commands(&report)[0].ends_with(field));
+        let action = first_action(&report);
+        assert!(
+            action.ends_with(&format!("({field}): kubectl edit etcd main -n shoot")),
+            "{action}"
+        );
         assert!(!deletes_data(&report));
     }
 }
