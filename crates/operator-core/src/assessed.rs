@@ -58,7 +58,9 @@ impl Assessed {
         now: Timestamp,
     ) -> Self {
         let Objects { latest, spec, .. } = *objects;
-        let status = &latest.status.clone().unwrap_or_default();
+        let mut status = latest.status.clone().unwrap_or_default();
+        conditions::remove_default(&mut status);
+        let status = &status;
 
         // One observation cannot measure the offset of a member's clock.
         let clocks = LeaseClocks::default();

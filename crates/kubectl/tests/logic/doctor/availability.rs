@@ -94,6 +94,32 @@ fn resumed_etcd_is_neither_healthy_nor_a_problem_until_it_serves() {
 }
 
 #[test]
+fn new_etcd_with_the_default_status_has_lost_no_quorum() {
+    let mut etcd = etcd();
+    etcd["metadata"]["creationTimestamp"] = json!(ago(7));
+    etcd["status"] = json!({ "conditions": [druid_api::conditions::awaiting_operator()] });
+    let seen = DoctorInputs {
+        etcd: etcd.into(),
+        pods: found(json!([
+            unready(0, 5, 5),
+            unready(1, 5, 5),
+            unready(2, 5, 5)
+        ])),
+        leases: found(json!([])),
+        ..healthy()
+    };
+
+    let report = diagnose(&seen, now());
+    assert_eq!(
+        report.verdict,
+        OverallHealth::Unknown,
+        "{:?}",
+        codes(&report)
+    );
+    assert!(!deletes_data(&report));
+}
+
+#[test]
 fn etcd_is_not_healthy_before_the_operator_has_seen_its_resumption() {
     let mut etcd = etcd();
     etcd["status"]["observedSpec"] = etcd["spec"].clone();
