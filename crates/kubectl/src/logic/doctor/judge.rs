@@ -101,7 +101,8 @@ pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
         None => Vec::new(),
     };
     let cluster = cluster(observed, assessment, &members);
-    let have_members_started = assessment.is_none_or(|it| it.absent_members().next().is_none());
+    let has_absent_member = assessment.is_some_and(|it| it.absent_members().next().is_some());
+    let have_members_started = !has_absent_member || not_started(&status).is_none();
 
     let mut report = Report {
         namespace: namespace.clone(),

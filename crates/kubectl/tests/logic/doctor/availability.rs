@@ -497,3 +497,25 @@ fn reconcile_that_waits_for_a_move_explains_no_outage_of_the_source() {
     assert_eq!(report.verdict, OverallHealth::Action);
     assert!(!codes(&report).contains(&"OperationInProgress"));
 }
+
+#[test]
+fn event_of_an_ended_start_problem_is_not_listed_for_a_later_absence() {
+    for (cause, is_listed) in [(": main-2: this member has no data", true), ("", false)] {
+        let mut etcd = etcd();
+        let message = format!("At least one member is not ready{cause}");
+        etcd["status"]["conditions"][0] =
+            condition("AllMembersReady", "False", "NotAllMembersReady", &message);
+        let seen = DoctorInputs {
+            etcd: etcd.into(),
+            pods: found(json!([pod(0), pod(1), killed(2, "etcd", "OOMKilled")])),
+            events: found(json!([{
+                "metadata": {}, "type": "Warning", "reason": "MemberNotStarted", "message": "earlier advice",
+                "involvedObject": { "kind": "Etcd", "name": "main" }, "lastTimestamp": ago(600),
+            }])),
+            ..healthy()
+        };
+
+        let report = json!(diagnose(&seen, now())).to_string();
+        assert_eq!(report.contains("earlier advice"), is_listed, "{cause}");
+    }
+}
