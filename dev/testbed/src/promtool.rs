@@ -1,4 +1,4 @@
-//! Provides promtool for testing alerts. The binary is extracted from Debian's Prometheus package, so no Prometheus
+//! Provides promtool for testing alerts. The binary is extracted from a Debian package, so no Prometheus
 //! server is installed or started.
 
 use std::fs;
@@ -11,16 +11,22 @@ use crate::debian::{self, apt_get, run_in, search_path};
 use crate::root;
 
 const PROGRAM: &str = "promtool";
-const PACKAGE: &str = "prometheus";
+const PACKAGE: &str = "promtool";
+/// The package that contains promtool up to Debian 12.
+const OLD_PACKAGE: &str = "prometheus";
 
 /// promtool is unavailable. Tests are skipped for `NotRoot` and `NoPackages`.
 #[derive(Debug, Error)]
 pub enum NoPromtool {
-    #[error("promtool is missing and downloading it requires root; install the package {PACKAGE}")]
+    #[error(
+        "promtool is missing and downloading it requires root; install the package {PACKAGE} or {OLD_PACKAGE}"
+    )]
     NotRoot,
-    #[error("promtool is missing and apt-get is unavailable; install it from {PACKAGE}")]
+    #[error("promtool is missing and apt-get is unavailable; install it from a Prometheus release")]
     NoPackages,
-    #[error("promtool is missing and `{line}` failed ({why}); install the package {PACKAGE}")]
+    #[error(
+        "promtool is missing and `{line}` failed ({why}); install the package {PACKAGE} or {OLD_PACKAGE}"
+    )]
     Fetch { line: &'static str, why: String },
     #[error("{}: {source}; check disk space and permissions", path.display())]
     File {
@@ -60,8 +66,10 @@ fn fetch(tools: &Path) -> Result<PathBuf, NoPromtool> {
     let directory = tempfile::tempdir_in(tools).map_err(file(tools))?;
     let directory = directory.path();
     apt_get(directory, &["update"]).map_err(failed("apt-get update"))?;
-    apt_get(directory, &["download", PACKAGE]).map_err(failed("apt-get download"))?;
-    let unpack = "dpkg-deb --extract prometheus_*.deb .";
+    apt_get(directory, &["download", PACKAGE])
+        .or_else(|_| apt_get(directory, &["download", OLD_PACKAGE]))
+        .map_err(failed("apt-get download"))?;
+    let unpack = "dpkg-deb --extract ./*.deb .";
     run_in(directory, "sh", &["-c", unpack]).map_err(failed("dpkg-deb"))?;
     // Rename atomically, because another process may be looking for the binary.
     let (unpacked, kept) = (directory.join("usr/bin/promtool"), tools.join(PROGRAM));
