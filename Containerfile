@@ -4,7 +4,8 @@
 #   docker build --file Containerfile --build-arg ETCD=3.5.34 --tag druid:etcd-3.5.34 .
 #
 # etcd's release archives are read from archives/, or downloaded from GitHub if missing.
-# For an etcd version without a built-in digest, also pass the SHA-256 of its archive: --build-arg ETCD_SHA256=DIGEST.
+# For a version that charts/druid/files/etcd-versions.txt does not list, also pass the SHA-256 of its archive:
+# --build-arg ETCD_SHA256=DIGEST.
 
 # This stage takes no arguments and copies only the sources, so the images of all etcd versions share it from the cache.
 FROM docker.io/library/rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1 AS compile
@@ -23,6 +24,7 @@ RUN cargo xtask image --compile-only && mv target/release/druid target/debug/xta
 FROM compile AS build
 ARG ETCD=3.5.34
 ARG ETCD_SHA256=
+COPY charts/druid/files/etcd-versions.txt charts/druid/files/
 # archives/ is optional, and COPY fails for a missing source.
 COPY . /context
 RUN xtask image --druid /usr/local/bin/druid --etcd "$ETCD" ${ETCD_SHA256:+--sha256 "$ETCD_SHA256"} \

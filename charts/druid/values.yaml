@@ -1,12 +1,13 @@
 # Selects druid's images for all members and Jobs, for etcd 3.4 to 3.7.
 #
 #   memberImages:
-#     repository: registry.example/druid  # has a tag etcd-VERSION for each version in files/member-images.json
+#     repository: registry.example/druid  # has a tag etcd-VERSION for each version in files/etcd-versions.txt
 #     tagSuffix: -r2                      # optional; selects tags such as etcd-3.5.27-r2
 #
 # A released chart names its own images by digest, and `repository` selects a mirror of them. They are its default,
-# unless image.repository or imageVectorOverwrite is set. Otherwise, and with `repository: ""`, members use etcd-druid's
-# images, which support neither upgrades nor recovery. An upgrade is refused if a default would replace the images.
+# unless image.repository is set, or imageVectorOverwrite does more than add etcd versions. Otherwise, and with
+# `repository: ""`, members use etcd-druid's images, which support neither upgrades nor recovery. An upgrade is refused
+# if a default would replace the images.
 memberImages: {}
 
 # The operator's image. Default: the image of memberImages, or of the release, with etcd 3.5.34.
@@ -68,11 +69,12 @@ networkPolicy:
 featureGates: {}
 
 # Overrides or adds single member images. Each entry has a name, and either ref or repository and tag. It replaces the
-# entry of the same name that memberImages.repository selects.
+# entry of the same name that memberImages.repository selects. An entry etcd-wrapper-VERSION adds an etcd version, and
+# keeps the images of a released chart.
 #
 #   imageVectorOverwrite:
 #     images:
-#     - { name: etcd-wrapper, ref: "registry.example/druid:etcd-3.4.45", etcdVersion: 3.4.45 }
+#     - { name: etcd-wrapper-3.5.35, ref: "registry.example/druid:etcd-3.5.35" }
 imageVectorOverwrite: {}
 
 # Installs alerts, a ServiceMonitor, a PodMonitor and a Grafana dashboard. Requires the Prometheus operator's CRDs

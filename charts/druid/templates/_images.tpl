@@ -34,25 +34,51 @@ The operator never starts etcd, but scanners report the binary, so it shares the
 {{- end -}}
 {{- end }}
 
+{{/* `true` if imageVectorOverwrite does more than add etcd versions. */}}
+{{- define "druid.replacesImages" -}}
+{{- $overwrite := .Values.imageVectorOverwrite | default dict -}}
+{{- /* An empty list selects the operator's built-in images. */ -}}
+{{- $replaces := and $overwrite (not $overwrite.images) -}}
+{{- range $overwrite.images -}}
+{{- if not (regexMatch "^etcd-wrapper-[0-9]" (toString .name)) }}{{ $replaces = true }}{{ end -}}
+{{- end -}}
+{{- if $replaces }}true{{ end -}}
+{{- end }}
+
 {{/*
 The repository of the members' images, or nothing if the chart selects none.
 
 A release's images are not the default for values that select their own images. They would replace the sidecar at the
-next restart, and their later patch versions would start an upgrade.
+next restart, and their later patch versions would start an upgrade. An added etcd version selects no sidecar, so it
+keeps the default.
 */}}
 {{- define "druid.memberRepository" -}}
 {{- if hasKey (.Values.memberImages | default dict) "repository" -}}
 {{- .Values.memberImages.repository -}}
-{{- else if not (or .Values.imageVectorOverwrite .Values.image.repository) -}}
+{{- else if not (or (include "druid.replacesImages" .) .Values.image.repository) -}}
 {{- (include "druid.release" . | fromJson).repository | default "" -}}
 {{- end -}}
+{{- end }}
+
+{{/*
+The etcd version of each image vector entry, as JSON: files/member-images.json, and an entry for each version that the
+feature gate does not select. A release has an image for each of its digests, and a clone for each listed version.
+*/}}
+{{- define "druid.memberVersions" -}}
+{{- $entries := .Files.Get "files/member-images.json" | fromJson -}}
+{{- $versions := regexFindAll "(?m)^[0-9.]+" (.Files.Get "files/etcd-versions.txt") -1 -}}
+{{- with (include "druid.release" . | fromJson).digests }}{{ $versions = keys . }}{{ end -}}
+{{- range without $versions (get $entries "etcd-wrapper") (get $entries "etcd-wrapper-next") -}}
+{{- $_ := set $entries (print "etcd-wrapper-" .) . -}}
+{{- end -}}
+{{- toJson $entries -}}
 {{- end }}
 
 {{/* The file that overrides the operator's built-in image vector, or nothing. */}}
 {{- define "druid.imageVector" -}}
 {{- $vector := deepCopy (.Values.imageVectorOverwrite | default dict) -}}
 {{- with $repository := include "druid.memberRepository" . -}}
-{{- $versions := $.Files.Get "files/member-images.json" | fromJson -}}
+{{- $versions := include "druid.memberVersions" $ | fromJson -}}
 {{- $images := $vector.images | default list -}}
 {{- range $images -}}
 {{- $_ := unset $versions (toString .name) -}}

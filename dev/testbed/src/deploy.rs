@@ -19,7 +19,7 @@ use xtask::command::CommandError;
 pub use generate::manifests;
 
 use crate::cluster::ToolsError;
-use crate::image::{self, ALL_RELEASES, OPERATOR_RELEASE, RELEASES};
+use crate::image::{self, OPERATOR_RELEASE, RELEASES, VENDORED_RELEASES};
 
 /// The chart's directory, relative to the repository root.
 pub const CHART: &str = "charts/druid";
@@ -128,7 +128,9 @@ impl Build {
 }
 
 fn later_versions() -> impl Iterator<Item = &'static str> {
-    ALL_RELEASES.into_iter().filter(|it| !RELEASES.contains(it))
+    VENDORED_RELEASES
+        .into_iter()
+        .filter(|it| !RELEASES.contains(it))
 }
 
 /// Returns the objects in `deploy/`, in the order in which to apply them.

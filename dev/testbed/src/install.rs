@@ -67,7 +67,7 @@ impl Images {
             } else {
                 Profile::Release
             };
-            image::druid(&build_druid(profile)?, &image::ALL_RELEASES, &archive)?;
+            image::druid(&build_druid(profile)?, &image::VENDORED_RELEASES, &archive)?;
         }
         Ok(archive)
     }

@@ -7,7 +7,7 @@
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::Output;
+use std::process::{Command, Output};
 
 use druid_operator_core::Config;
 use druid_operator_core::images::ImageVector;
@@ -15,6 +15,7 @@ use serde_json::{Map, Value, json};
 use test_support::docs::{Block, arguments, blocks, example};
 use testbed::cluster;
 use testbed::deploy::{self, Build, NAME, NAMESPACE, monitoring};
+use testbed::image::VENDORED_RELEASES;
 
 /// Objects by kind and name.
 type Objects = BTreeMap<(String, String), Value>;
@@ -500,7 +501,14 @@ fn member_repository_selects_every_image_unless_it_is_overridden() {
     let expected = by_name(deploy::objects(None, Some(&build)).unwrap());
     let mut values = json!({ "memberImages": { "repository": build.repository } });
     let objects = rendered(&values);
-    assert_eq!(member_images(&objects), member_images(&expected));
+    // `cargo xtask deploy` has images only of the versions that the tests run.
+    let mut vendored = member_images(&objects);
+    vendored.retain(|entry| {
+        VENDORED_RELEASES
+            .iter()
+            .any(|it| entry["etcdVersion"] == *it)
+    });
+    assert_eq!(vendored, member_images(&expected));
     assert_eq!(container(&objects), container(&expected));
 
     let own = json!({ "name": "alpine", "tag": "3" });
@@ -522,8 +530,11 @@ fn locally_loaded_images() -> BTreeSet<String> {
 
     let name = between("--tag ", " ");
     assert_eq!(name, between("docker save ", " "));
-    between("for etcd in ", ";")
-        .split(' ')
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("echo {}", between("for etcd in ", ";"))]);
+    xtask::command::output(shell.current_dir(testbed::root()))
+        .unwrap()
+        .split_whitespace()
         .map(|version| name.replace("$etcd", version))
         .collect()
 }
@@ -555,16 +566,67 @@ fn local_cluster_needs_only_the_loaded_images_and_allows_a_local_store() {
     );
 }
 
+/// Renders a copy of the chart in which `file` has this content.
+fn rendered_with_file(file: &str, content: &str, values: &Value) -> Objects {
+    let directory = tempfile::tempdir().unwrap();
+    let (chart, values_file) = (
+        directory.path().join("druid"),
+        directory.path().join("values"),
+    );
+    let mut copy = Command::new("cp");
+    copy.arg("-R").arg(testbed::root().join(deploy::CHART));
+    xtask::command::succeed(copy.arg(&chart)).unwrap();
+    std::fs::write(chart.join(file), content).unwrap();
+    std::fs::write(&values_file, values.to_string()).unwrap();
+
+    let [chart, values_file] = [&chart, &values_file].map(|it| it.to_str().unwrap());
+    let output = helm(&["template", NAME, chart, "--values", values_file]);
+    assert!(output.status.success(), "{output:?}");
+    objects(output)
+}
+
+fn rendered_release(values: &Value) -> Objects {
+    let digest = json!(format!("sha256:{}", "0".repeat(64)));
+    let digests = VENDORED_RELEASES.map(|it| (it.to_owned(), digest.clone()));
+    let release = json!({
+        "repository": "r.example/release",
+        "tagSuffix": "-druid-0.1.0",
+        "digests": Map::from_iter(digests),
+    });
+    rendered_with_file("files/release.json", &release.to_string(), values)
+}
+
 #[test]
 fn documented_values_add_a_patch_version_and_keep_the_other_images() {
     let [Block::Object(values)] = &blocks("guides/images.md")[..] else {
         panic!("images.md has more than the chart values");
     };
-    let images = member_images(&rendered(&serde_saphyr::from_str(values).unwrap()));
-    let vector = ImageVector::parse(&json!({ "images": images })).unwrap();
+    let before = rendered_release(&json!({}));
+    let after = rendered_release(&serde_saphyr::from_str(values).unwrap());
 
+    let mut images = member_images(&after);
+    let vector = ImageVector::parse(&json!({ "images": images })).unwrap();
     let versions: Vec<_> = vector.later().iter().map(ToString::to_string).collect();
     assert_eq!(versions, ["3.5.34", "3.5.35", "3.6.15", "3.7.2"]);
+
+    images.retain(|entry| entry["name"] != "etcd-wrapper-3.5.35");
+    assert_eq!(images, member_images(&before));
+    assert_eq!(container(&after), container(&before));
+}
+
+#[test]
+fn listed_version_adds_one_entry_and_keeps_those_of_the_feature_gate() {
+    let file = "files/etcd-versions.txt";
+    let list = std::fs::read_to_string(testbed::root().join(deploy::CHART).join(file)).unwrap();
+    let list = format!("{list}3.5.900 archive {0} {0}\n", "0".repeat(64));
+    let values = json!({ "memberImages": { "repository": "r.example/druid" } });
+
+    let images = member_images(&rendered_with_file(file, &list, &values));
+    let (added, kept): (Vec<_>, Vec<_>) = images
+        .into_iter()
+        .partition(|entry| entry["name"] == "etcd-wrapper-3.5.900");
+    assert_eq!(added[0]["ref"], "r.example/druid:etcd-3.5.900");
+    assert_eq!(kept, member_images(&rendered(&values)));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use test_support::cluster::Cluster;
 use test_support::kube_api::etcd_druid::like_etcd_druid;
 use testbed::deploy::{CHART, NAME, NAMESPACE};
-use testbed::image::ALL_RELEASES;
+use testbed::image::VENDORED_RELEASES;
 
 /// The directories of the chart of a clone, and of a released chart whose images are in `r.example/release`.
 const CLONE: &str = "clone";
@@ -37,7 +37,7 @@ impl Setup {
             xtask::command::succeed(copy.arg(charts.path().join(chart))).unwrap();
         }
         let digest = json!(format!("sha256:{}", "0".repeat(64)));
-        let digests = ALL_RELEASES.map(|it| (it.to_owned(), digest.clone()));
+        let digests = VENDORED_RELEASES.map(|it| (it.to_owned(), digest.clone()));
         let release = json!({
             "repository": "r.example/release",
             "tagSuffix": "-druid-0.1.0",

@@ -16,7 +16,9 @@ use thiserror::Error;
 
 pub use archive::architecture;
 use archive::{Content, Entry, Image, Layer};
-pub use etcd::{ALL_RELEASES, EtcdError, OPERATOR_RELEASE, RELEASES, of_archives, vendored_etcd};
+pub use etcd::{
+    EtcdError, OPERATOR_RELEASE, RELEASES, VENDORED_RELEASES, of_archives, vendored_etcd,
+};
 
 /// The UID and GID that containers run as.
 const USER: u32 = 65532;

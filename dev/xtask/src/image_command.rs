@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use xtask::command::{CommandError, Profile, build, build_auditable, build_druid, exec};
+use xtask::etcd_versions::{EtcdVersions, InvalidVersion, ListError, Version};
 use xtask::{image, root};
 
 #[derive(Debug, clap::Args)]
@@ -13,11 +14,12 @@ pub(crate) struct Image {
     /// Build druid without optimization: a faster build and a larger image
     #[arg(long)]
     debug: bool,
-    /// The etcd version to include; repeat for more images [default: 3.4.34, 3.5.27, 3.5.34, 3.6.15 and 3.7.2]
+    /// The etcd version to include; repeat for more images [default: with --archives, the versions in
+    /// charts/druid/files/etcd-versions.txt; otherwise those of `cargo xtask etcd`]
     #[arg(long = "etcd", value_name = "VERSION", value_parser = parse_version)]
     releases: Vec<String>,
     /// The SHA-256 of the release archive, as published with the release; once for each --etcd, in
-    /// the same order. Required for versions whose digest is not built in
+    /// the same order. Required for versions that charts/druid/files/etcd-versions.txt does not list
     #[arg(long, value_name = "DIGEST", requires_all = ["archives", "releases"])]
     sha256: Vec<String>,
     /// Build production images: take etcd from the official release archives in this directory, and embed druid's
@@ -43,12 +45,17 @@ pub(crate) struct Image {
 }
 
 /// Accepts `3.5.27` and `v3.5.27`, and returns the first form.
-fn parse_version(text: &str) -> Result<String, &'static str> {
-    let parts = text.strip_prefix('v').unwrap_or(text).split('.');
-    let numbers: Result<Vec<u16>, _> = parts.map(str::parse).collect();
-    match numbers.as_deref() {
-        Ok([major, minor, patch]) => Ok(format!("{major}.{minor}.{patch}")),
-        _ => Err("use a version such as 3.5.27"),
+fn parse_version(text: &str) -> Result<String, InvalidVersion> {
+    Ok(text.parse::<Version>()?.to_string())
+}
+
+fn selected_versions(options: &Image) -> Result<Vec<String>, ListError> {
+    if !options.releases.is_empty() {
+        Ok(options.releases.clone())
+    } else if options.archives.is_some() {
+        Ok(EtcdVersions::load()?.versions())
+    } else {
+        Ok(image::VENDORED_RELEASES.map(str::to_owned).to_vec())
     }
 }
 
@@ -61,10 +68,7 @@ pub(crate) fn run(options: &Image) -> Result<ExitCode, Box<dyn Error>> {
     if !options.sha256.is_empty() && options.sha256.len() != options.releases.len() {
         return Err("pass one --sha256 for each --etcd, in the same order".into());
     }
-    let mut releases: Vec<_> = options.releases.iter().map(String::as_str).collect();
-    if releases.is_empty() {
-        releases = image::ALL_RELEASES.to_vec();
-    }
+    let releases = selected_versions(options)?;
     let scratch = tempfile::tempdir()?;
     let etcds = releases.iter().enumerate().map(|(index, release)| {
         let sha256 = options.sha256.get(index).map(String::as_str);
@@ -72,7 +76,7 @@ pub(crate) fn run(options: &Image) -> Result<ExitCode, Box<dyn Error>> {
             Some(archives) => image::of_archives(release, sha256, archives, scratch.path()),
             None => image::vendored_etcd(release),
         };
-        program.map(|program| (*release, program))
+        program.map(|program| (release.as_str(), program))
     });
     let etcds = etcds.collect::<Result<Vec<_>, _>>()?;
     let druid = druid_binary(options)?;
@@ -89,7 +93,7 @@ pub(crate) fn run(options: &Image) -> Result<ExitCode, Box<dyn Error>> {
         .clone()
         .unwrap_or_else(image::default_archive);
     image::druid_with(&druid, &etcds, &archive)?;
-    for release in releases {
+    for release in &releases {
         println!("{}", image::name(release));
     }
     println!("  in {}", archive.display());
@@ -126,16 +130,6 @@ mod tests {
 
     use super::*;
     use crate::{Args, Task};
-
-    #[test]
-    fn a_version_has_three_numbers() {
-        for text in ["3.5.27", "v3.5.27"] {
-            assert_eq!(parse_version(text).unwrap(), "3.5.27");
-        }
-        for text in ["", "3.5", "3.5.27.1", "3.5.x", "../3.5.27"] {
-            assert!(parse_version(text).is_err(), "{text}");
-        }
-    }
 
     /// Returns the instructions of a stage of the Containerfile, one per line.
     fn stage(name: &str) -> Vec<String> {
@@ -183,6 +177,8 @@ mod tests {
             assert!(!instruction.starts_with("COPY . "), "{instruction}");
         }
         assert!(!stage("build").concat().contains("cargo"));
+        // A new version in the list must not invalidate the compiled binary.
+        assert!(stage("build").concat().contains(xtask::etcd_versions::FILE));
         assert!(options_in("build", "RUN ", "").druid.is_some());
     }
 }

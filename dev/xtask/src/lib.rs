@@ -5,6 +5,7 @@ pub mod chart;
 pub mod command;
 pub mod debian;
 pub mod etcd;
+pub mod etcd_versions;
 pub mod fetch;
 pub mod image;
 pub mod packages;

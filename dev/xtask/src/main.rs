@@ -1,5 +1,6 @@
 //! Developer commands. See `cargo xtask --help`.
 
+mod add_etcd;
 mod deny;
 mod fuzz;
 mod image_command;
@@ -72,6 +73,7 @@ enum Task {
     /// Requires no container engine. Writes target/image/druid.tar, which `docker load` and `podman load` accept, and
     /// loads the images into the local cluster if it is up.
     Image(image_command::Image),
+    AddEtcd(add_etcd::Options),
     Release(release::Options),
     /// Install the operator in a running cluster, or set its feature gate
     Deploy(Rest),
@@ -100,6 +102,7 @@ fn main() -> ExitCode {
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Advisories => deny::advisories(),
         Task::Image(options) => image_command::run(&options),
+        Task::AddEtcd(options) => add_etcd::run(&options),
         Task::Release(options) => release::run(&options),
         Task::Etcd { version } => etcd::run(version.as_deref()),
         Task::Cluster(_) | Task::Deploy(_) | Task::Manifests(_) => forward("testbed"),

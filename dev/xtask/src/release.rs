@@ -12,12 +12,15 @@ mod images;
 mod krew;
 mod licenses;
 mod platform;
+mod rehearsal;
 mod repository;
 mod signatures;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
+use xtask::etcd_versions::EtcdVersions;
+use xtask::image::VENDORED_RELEASES;
 use xtask::root;
 
 use self::build::Build;
@@ -26,7 +29,14 @@ use self::repository::Repository;
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// The options that have no meaning for `--sign`.
-const BUILD_OPTIONS: [&str; 5] = ["binaries", "build_only", "builds", "download_url", "output"];
+const BUILD_OPTIONS: [&str; 6] = [
+    "binaries",
+    "build_only",
+    "builds",
+    "download_url",
+    "output",
+    "rehearse",
+];
 
 /// Build a release, and push its images and its Helm chart
 ///
@@ -59,6 +69,9 @@ pub(crate) struct Options {
     /// Only build for this machine's platform, and push nothing. A build on macOS has no images
     #[arg(long, conflicts_with_all = ["registry", "download_url"])]
     build_only: bool,
+    /// Before building the images, rehearse an upgrade and a rollback with each of their etcd binaries
+    #[arg(long, conflicts_with = "builds")]
+    rehearse: bool,
     /// Build nothing, and publish this directory, which has the output of --build-only for each platform
     #[arg(long, value_name = "DIRECTORY", conflicts_with_all = ["build_only", "binaries"])]
     builds: Option<PathBuf>,
@@ -121,23 +134,22 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
         .clone()
         .unwrap_or_else(|| root().join("target/dist"));
     files::require_empty_directory(output)?;
-    let build = |directory| {
-        Build::create(
-            directory,
-            version,
-            options.test,
-            options.binaries.as_deref(),
-        )
-    };
+    let etcd_versions = &etcd_versions(options.test)?;
+    let build = |directory| Build::create(directory, version, etcd_versions, options);
     if let Some(repository) = &options.registry {
         let release = Release::new(version, options.test, repository, output)?;
         chart::require_unpublished(&release)?;
         let scratch = tempfile::tempdir()?;
         let builds = match &options.builds {
-            Some(directory) => Build::find(directory, version)?,
+            Some(directory) => Build::find(directory, version, etcd_versions)?,
             None => vec![build(scratch.path())?],
         };
-        publish(&release, &builds, options.download_url.as_deref())?;
+        publish(
+            &release,
+            &builds,
+            etcd_versions,
+            options.download_url.as_deref(),
+        )?;
     } else {
         build(output)?;
     }
@@ -156,13 +168,26 @@ fn version(is_test: bool, tag: Option<&str>) -> Result<String> {
     }
 }
 
-fn publish(release: &Release<'_>, builds: &[Build], download_url: Option<&str>) -> Result<()> {
+/// Returns the etcd versions that get an image, in ascending order.
+fn etcd_versions(is_test: bool) -> Result<Vec<String>> {
+    if is_test {
+        return Ok(VENDORED_RELEASES.map(str::to_owned).to_vec());
+    }
+    Ok(EtcdVersions::load()?.versions())
+}
+
+fn publish(
+    release: &Release<'_>,
+    builds: &[Build],
+    etcd_versions: &[String],
+    download_url: Option<&str>,
+) -> Result<()> {
     for build in builds {
         files::copy_into(&build.archive(), release.output)?;
         files::copy_into(&build.licenses(), release.output)?;
     }
     krew::write_manifest(release, builds, download_url)?;
-    let digests = images::push(release, builds)?;
+    let digests = images::push(release, builds, etcd_versions)?;
     let package = chart::package(release, &digests)?;
     chart::write_manifests(release, &package)?;
     files::write_checksums(release.output)?;

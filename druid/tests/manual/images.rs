@@ -39,6 +39,9 @@ const TOOLS: Packages = Packages {
     otherwise: "skip this test with `--skip images::`",
 };
 
+/// The shell expression with which the guide reads the etcd versions of the chart.
+const LISTED_VERSIONS: &str = "$(grep -o '^3[0-9.]*' charts/druid/files/etcd-versions.txt)";
+
 /// An in-memory image registry.
 struct Registry {
     process: Child,
@@ -129,13 +132,16 @@ fn image_examples_build_push_and_sign() {
     }
     let ours = ("registry.example", registry.address.as_str());
     let assembled = (" build ", " build --build-context build=../$etcd ");
-    let all_versions = image::ALL_RELEASES.join(" ");
-    let two_versions = (all_versions.as_str(), "3.4.34 3.5.27");
+    let two_versions = (LISTED_VERSIONS, "3.4.34 3.5.27");
     let commands = [
         environment(here, &tools),
         example("guides/images.md", "for etcd", &[two_versions]),
         example("guides/images.md", "ETCD=$etcd", &[ours, assembled]),
-        example("guides/images.md", "podman push registry", &[ours]),
+        example(
+            "guides/images.md",
+            "push registry.example/druid:etcd-$etcd",
+            &[ours],
+        ),
         example("guides/images.md", "done", &[]),
         example("guides/images.md", "generate-key-pair", &[]),
         example("guides/images.md", "--digestfile", &[ours]),
@@ -145,11 +151,6 @@ fn image_examples_build_push_and_sign() {
         example("guides/images.md", "cosign attest", &[]),
         example("guides/images.md", "cosign verify --", &[ours]),
         example("guides/images.md", "verify-attestation", &[ours]),
-        example(
-            "guides/images.md",
-            "ETCD_SHA256",
-            &[ours, assembled, ("$DIGEST", "0")],
-        ),
     ];
     let signed = run_in(&here.join("checkout"), &commands.join("\n"), 0);
     assert!(
@@ -161,4 +162,49 @@ fn image_examples_build_push_and_sign() {
     let refused = format!("{}\n(! {unsigned}) 2>&1", commands[0]);
     let why = run_in(&here.join("checkout"), &refused, 0);
     assert!(why.contains("no signatures found"), "{why}");
+
+    add_a_patch_version(here, &commands[0], &registry);
+}
+
+/// Publishes the binary of 3.4.34 as the official archive of the guide's version, so that it differs from the binary
+/// in the base image. Returns the URL of that release.
+fn publish_etcd(here: &Path) -> String {
+    let publish = "mkdir -p site/etcd-v3.5.35-linux-amd64
+        cp 3.4.34/image/usr/local/bin/etcd site/etcd-v3.5.35-linux-amd64
+        cd site
+        tar -czf etcd-v3.5.35-linux-amd64.tar.gz etcd-v3.5.35-linux-amd64
+        sha256sum *.tar.gz >SHA256SUMS";
+    run_in(here, publish, 0);
+    format!("file://{}/site", here.display())
+}
+
+/// Follows "Adding an etcd version" outside the checkout, and checks the binaries in the pushed image.
+fn add_a_patch_version(here: &Path, environment: &str, registry: &Registry) {
+    let (site, address) = (publish_etcd(here), registry.address.as_str());
+    let ours = ("registry.example", address);
+    let official = "https://github.com/etcd-io/etcd/releases/download/v3.5.35";
+    let operator_image = format!("echo {address}/druid:etcd-3.5.27");
+    let query = "kubectl -n druid-system get deployment druid -o 'jsonpath={..image}'";
+
+    let commands = [
+        environment.to_owned(),
+        example("guides/images.md", "ARCHIVE=", &[]),
+        example("guides/images.md", "curl", &[(official, &site)]),
+        example("guides/images.md", "sha256sum", &[]),
+        example("guides/images.md", "BASE=", &[(query, &operator_image)]),
+        example("guides/images.md", "printf", &[]),
+        example("guides/images.md", "build --file", &[ours]),
+        example(
+            "guides/images.md",
+            "push registry.example/druid:etcd-3.5.35",
+            &[ours],
+        ),
+        format!("crane export {address}/druid:etcd-3.5.35 - | tar -x usr/local/bin"),
+        "cmp usr/local/bin/druid ../3.5.27/image/usr/local/bin/druid".to_owned(),
+        "usr/local/bin/etcd --version".to_owned(),
+    ];
+    let directory = here.join("patch");
+    fs::create_dir(&directory).unwrap();
+    let output = run_in(&directory, &commands.join("\n"), 0);
+    assert!(output.contains("etcd Version: 3.4.34"), "{output}");
 }

@@ -31,8 +31,8 @@ fn unknown_version_is_rejected_with_the_known_versions() {
     let error = druid(Path::new(PROGRAM), &["3.3.0"], &archive).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "no digest is built in for etcd 3.3.0, only for 3.4.34, 3.5.27, 3.5.34, 3.6.15, 3.7.2; pass --archives, and \
-         --sha256 with the archive's digest from https://github.com/etcd-io/etcd/releases/download/v3.3.0/SHA256SUMS"
+        "etcd 3.3.0 is not available; use one of 3.4.34, 3.5.27, 3.5.34, 3.6.15, 3.7.2, or pass --archives to use \
+         etcd's official archives"
     );
     assert!(!archive.exists());
 }

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use xtask::command::{build_auditable, output};
-use xtask::image::{self, ALL_RELEASES};
+use xtask::image;
 use xtask::root;
 
 use super::platform::Platform;
-use super::{Result, files, licenses};
+use super::{Options, Result, files, licenses, rehearsal};
 
 /// The files of one platform. Their names contain the version, so a test build cannot become a real release.
 #[derive(Debug)]
@@ -16,14 +16,22 @@ pub(super) struct Build {
     pub(super) platform: Platform,
     directory: PathBuf,
     name: String,
+    /// The etcd versions for which this build has an image.
+    etcd_versions: Vec<String>,
 }
 
 impl Build {
-    fn new(directory: &Path, version: &str, platform: Platform) -> Self {
+    fn new(directory: &Path, version: &str, platform: Platform, etcd_versions: &[String]) -> Self {
+        let etcd_versions = if platform.os.has_images() {
+            etcd_versions.to_vec()
+        } else {
+            Vec::new()
+        };
         Self {
             platform,
             directory: directory.to_owned(),
             name: format!("druid-{version}-{platform}"),
+            etcd_versions,
         }
     }
 
@@ -48,10 +56,11 @@ impl Build {
     pub(super) fn create(
         directory: &Path,
         version: &str,
-        is_test: bool,
-        binaries: Option<&Path>,
+        etcd_versions: &[String],
+        options: &Options,
     ) -> Result<Self> {
-        let build = Self::new(directory, version, Platform::host());
+        let build = Self::new(directory, version, Platform::host(), etcd_versions);
+        let binaries = options.binaries.as_deref();
         let (content, scratch) = (tempfile::tempdir()?, tempfile::tempdir()?);
         let content = content.path();
         for name in build.platform.os.programs() {
@@ -61,18 +70,18 @@ impl Build {
         let druid = content.join("druid");
         require_workspace_version(&druid)?;
 
+        let etcds = build.etcd_binaries(options.test, scratch.path())?;
+        if options.rehearse {
+            rehearsal::run(&druid, &etcds)?;
+        }
+
         let license_files = ["LICENSE", "THIRD-PARTY-LICENSES"].map(|it| content.join(it));
         let third_party = licenses::collect(build.platform.os)?;
         files::copy_into(&root().join("LICENSE"), content)?;
         files::write(&license_files[1], &third_party)?;
         files::write(&build.licenses(), &third_party)?;
 
-        for &etcd in build.etcd_versions() {
-            let binary = if is_test {
-                image::vendored_etcd(etcd)?
-            } else {
-                image::of_archives(etcd, None, &root().join("archives"), scratch.path())?
-            };
+        for (etcd, binary) in etcds {
             image::released(
                 &druid,
                 (etcd, binary),
@@ -88,9 +97,14 @@ impl Build {
     }
 
     /// Returns the builds of this version in a directory. Fails if there is none for Linux, or if one is incomplete.
-    pub(super) fn find(directory: &Path, version: &str) -> Result<Vec<Self>> {
+    pub(super) fn find(
+        directory: &Path,
+        version: &str,
+        etcd_versions: &[String],
+    ) -> Result<Vec<Self>> {
         let remedy = "copy the complete output of --build-only there, and pass --test to both commands or to neither";
-        let mut builds = Vec::from(Platform::ALL.map(|it| Self::new(directory, version, it)));
+        let mut builds =
+            Vec::from(Platform::ALL.map(|it| Self::new(directory, version, it, etcd_versions)));
         builds.retain(|build| build.files().any(|it| it.exists()));
         if !builds.iter().any(Self::has_images) {
             return Err(format!(
@@ -105,17 +119,22 @@ impl Build {
         Ok(builds)
     }
 
-    /// Returns the etcd versions for which this build has an image.
-    fn etcd_versions(&self) -> &'static [&'static str] {
-        if self.has_images() {
-            &ALL_RELEASES
-        } else {
-            &[]
+    /// Returns the version and the verified etcd binary of each image. Official binaries are extracted to `scratch`.
+    fn etcd_binaries(&self, is_test: bool, scratch: &Path) -> Result<Vec<(&str, PathBuf)>> {
+        let mut binaries = Vec::new();
+        for version in &self.etcd_versions {
+            let binary = if is_test {
+                image::vendored_etcd(version)?
+            } else {
+                image::of_archives(version, None, &root().join("archives"), scratch)?
+            };
+            binaries.push((version.as_str(), binary));
         }
+        Ok(binaries)
     }
 
     fn files(&self) -> impl Iterator<Item = PathBuf> {
-        let images = self.etcd_versions().iter().map(|it| self.image(it));
+        let images = self.etcd_versions.iter().map(|it| self.image(it));
         images.chain([self.archive(), self.licenses()])
     }
 }
@@ -140,8 +159,12 @@ mod tests {
     #[test]
     fn only_complete_builds_of_the_version_are_published() {
         let directory = tempfile::tempdir().unwrap();
-        let find = |version| Build::find(directory.path(), version).map_err(|it| it.to_string());
-        let builds = Platform::ALL.map(|it| Build::new(directory.path(), "1.0.0-test", it));
+        let etcd_versions = ["3.5.27".to_owned()];
+        let find = |version| {
+            Build::find(directory.path(), version, &etcd_versions).map_err(|it| it.to_string())
+        };
+        let builds =
+            Platform::ALL.map(|it| Build::new(directory.path(), "1.0.0-test", it, &etcd_versions));
         for file in builds.iter().flat_map(Build::files) {
             files::write(&file, "").unwrap();
         }
@@ -166,7 +189,7 @@ mod tests {
             let name = format!("druid-1.0.0-darwin-arm64{suffix}");
             files::write(&directory.path().join(name), "").unwrap();
         }
-        let error = Build::find(directory.path(), "1.0.0").unwrap_err();
+        let error = Build::find(directory.path(), "1.0.0", &[]).unwrap_err();
         assert!(error.to_string().contains("no Linux build"), "{error}");
     }
 }

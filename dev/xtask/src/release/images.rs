@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use xtask::command::{output, succeed};
-use xtask::image::{self, ALL_RELEASES};
+use xtask::image;
 
 use super::{Build, Release, Result, files};
 
@@ -12,13 +12,17 @@ use super::{Build, Release, Result, files};
 pub(super) const LIST: &str = "images.txt";
 
 /// The digest of the index for each etcd version.
-pub(super) type Digests = BTreeMap<&'static str, String>;
+pub(super) type Digests = BTreeMap<String, String>;
 
 /// Pushes all images, and lists them in [`LIST`] for mirroring and signing.
-pub(super) fn push(release: &Release<'_>, builds: &[Build]) -> Result<Digests> {
+pub(super) fn push(
+    release: &Release<'_>,
+    builds: &[Build],
+    etcd_versions: &[String],
+) -> Result<Digests> {
     let mut digests = Digests::new();
     let mut references = Vec::new();
-    for etcd in ALL_RELEASES {
+    for etcd in etcd_versions {
         let name = image::name_in(&release.repository.to_string(), etcd) + &release.tag_suffix();
         let mut index = release.tool("crane");
         // crane pushes an archive with Docker's media types, and the index must match them.
@@ -39,7 +43,7 @@ pub(super) fn push(release: &Release<'_>, builds: &[Build]) -> Result<Digests> {
             .split_once('@')
             .ok_or_else(|| format!("crane printed no digest for {name}; retry the release"))?;
         references.push(format!("{name}@{digest}\n"));
-        digests.insert(etcd, digest.to_owned());
+        digests.insert(etcd.clone(), digest.to_owned());
     }
     files::write(&release.output.join(LIST), &references.concat())?;
     Ok(digests)
