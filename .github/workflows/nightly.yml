@@ -50,6 +50,8 @@ jobs:
         # The release tests install the chart of an earlier commit.
         fetch-depth: 0
     - uses: ./.github/actions/test-host
+      with:
+        cache: ${{ matrix.name }}
     - run: as-root ${{ matrix.command }}
     - if: failure()
       uses: actions/upload-artifact@v7
@@ -59,3 +61,25 @@ jobs:
           target/tests
           target/chaos
           dev/fuzz/artifacts
+  # Covers what the test suite replaces: Docker, kind, the build with cargo-auditable, and etcd's official archives.
+  local-cluster:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+    - uses: actions/checkout@v6
+      with:
+        persist-credentials: false
+    - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+    - name: Follow docs/getting-started/local-cluster.md
+      run: |
+        # The commands are the first code block of each numbered section.
+        awk '/^## / { wanted = /^## [0-9]/ }
+          /^```/ { if (inside) wanted = 0; inside = !inside; next }
+          inside && wanted' docs/getting-started/local-cluster.md >"$RUNNER_TEMP/commands"
+        # The page's loop stops at a failed build, which must fail this job.
+        sed -i 's/|| break$//' "$RUNNER_TEMP/commands"
+        bash -euxo pipefail "$RUNNER_TEMP/commands"
+    - run: kubectl apply -f deploy/example.yaml
+    - run: kubectl wait etcd/main --for=condition=AllMembersReady --timeout=10m
+    - if: failure()
+      run: kubectl describe pods --all-namespaces

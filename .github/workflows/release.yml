@@ -32,7 +32,7 @@ jobs:
     - uses: actions/checkout@v6
       with:
         persist-credentials: false
-    - run: cargo xtask release --tag "$GITHUB_REF_NAME" ${TEST:+--test} --build-only
+    - run: cargo xtask release --tag "$GITHUB_REF_NAME" ${TEST:+--test} --build-only --rehearse
     - uses: actions/upload-artifact@v7
       with:
         name: build-${{ matrix.runner }}

@@ -1,10 +1,14 @@
 name: Prepare a test host
 description: Installs Rust and Go, restores the cache, and lets the test suite run as root.
+inputs:
+  cache:
+    description: The name of the cache. Only the first job with a name saves it, so each job of a matrix needs its own.
+    default: ${{ github.job }}
 runs:
   using: composite
   steps:
   - shell: bash
-    run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+    run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt --target aarch64-apple-darwin
   - uses: actions/setup-go@v6
     with:
       go-version: "1.26"
@@ -12,8 +16,11 @@ runs:
   - uses: actions/cache@v5
     with:
       path: ~/.cache/druid
-      key: ${{ github.job }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
-      restore-keys: ${{ github.job }}-
+      key: ${{ inputs.cache }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+      restore-keys: ${{ inputs.cache }}-
+  - shell: bash
+    # The suite keeps its temporary files in memory only if /dev/shm has 8 GiB free, and the default is half of 16 GB.
+    run: sudo mount -o remount,size=10G /dev/shm
   - shell: bash
     run: |
       # Test nodes require root, and sudo would hide the runner's toolchains.
