@@ -63,9 +63,17 @@ struct Subject<'a> {
 impl Subject<'_> {
     /// Returns whether the operator has had no time to reconcile a new Etcd.
     fn is_just_created(&self) -> bool {
+        self.is_young() && !self.latest.has_written_status()
+    }
+
+    /// Returns whether the first reconcile, which creates some of the Secrets, is still due. A clone has a status before it.
+    fn awaits_secrets(&self) -> bool {
+        !self.latest.has_written_status() || self.is_young() && !self.latest.is_spec_observed()
+    }
+
+    fn is_young(&self) -> bool {
         let created = self.observed.etcd.created;
-        let is_young = created.is_some_and(|at| self.now.duration_since(at) <= MAX_UNPROCESSED_AGE);
-        is_young && !self.latest.has_written_status()
+        created.is_some_and(|at| self.now.duration_since(at) <= MAX_UNPROCESSED_AGE)
     }
 
     /// Returns whether the user has requested members, but the spec in effect still has none.
@@ -228,8 +236,7 @@ impl Judge {
             let how = EvidenceSource::Secret(secret.clone());
             self.add(Finding::CertificateName { secret, host }, how);
         }
-        // The operator creates some of the Secrets in its first reconcile.
-        if !subject.is_just_created() && subject.latest.has_written_status() {
+        if !subject.awaits_secrets() {
             self.check_secrets(observed, now);
         }
         match &report.tasks {
@@ -302,7 +309,11 @@ impl Judge {
 
     fn check_secrets(&mut self, observed: &DoctorInputs, now: Timestamp) {
         for certificate in &observed.certificates {
-            self.found.extend(certificate.finding(now));
+            // A Secret can hold several certificates, but is missing only once.
+            let finding = certificate
+                .finding(now)
+                .filter(|new| !self.found.contains(new));
+            self.found.extend(finding);
             self.gaps.extend(certificate.gap());
         }
 

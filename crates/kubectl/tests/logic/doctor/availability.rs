@@ -519,3 +519,36 @@ fn event_of_an_ended_start_problem_is_not_listed_for_a_later_absence() {
         assert_eq!(report.contains("earlier advice"), is_listed, "{cause}");
     }
 }
+
+#[test]
+fn secret_is_not_missing_while_the_operator_creates_a_new_etcd() {
+    let bootstrapping = json!({ "bootstrap": { "phase": "Restoring" } });
+    for (age, status, is_reported) in [
+        (1, Value::Null, false),
+        (1, bootstrapping.clone(), false),
+        (600, bootstrapping, true),
+        (1, etcd()["status"].clone(), true),
+    ] {
+        let mut etcd = etcd();
+        etcd["metadata"]["creationTimestamp"] = json!(ago(age));
+        etcd["status"] = status;
+        let seen = DoctorInputs {
+            etcd: etcd.into(),
+            secrets: vec![ReferencedSecret {
+                reference: SecretReference {
+                    field: "spec.etcd.peerUrlTls.serverTLSSecretRef.name",
+                    name: "main-peer-tls".to_owned(),
+                },
+                is_terminating: Lookup::Missing,
+            }],
+            ..healthy()
+        };
+
+        let report = diagnose(&seen, now());
+        assert_eq!(
+            codes(&report).contains(&"SecretMissing"),
+            is_reported,
+            "{age}"
+        );
+    }
+}
