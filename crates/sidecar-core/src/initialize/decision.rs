@@ -235,8 +235,10 @@ const PEER_START_GRACE: Duration = Duration::from_secs(20);
 impl Wait {
     /// Returns whether the wait is a normal part of a start. Any other wait is reported, and causes a Warning Event.
     pub fn is_expected(&self, waited: Duration) -> bool {
-        matches!(self, Self::PeerUnknown { .. } | Self::NoClusterToJoin)
-            && waited < PEER_START_GRACE
+        matches!(
+            self,
+            Self::PeerUnknown { .. } | Self::Member { .. } | Self::NoClusterToJoin
+        ) && waited < PEER_START_GRACE
     }
 
     /// Returns the delay before the next decision, given the time already spent waiting.

@@ -643,6 +643,12 @@ fn only_a_short_wait_for_a_starting_peer_is_expected() {
     assert!(starting_peer.is_expected(Duration::from_secs(5)));
     assert!(!starting_peer.is_expected(Duration::from_secs(30)));
     assert!(!Wait::Retired.is_expected(Duration::ZERO));
+
+    let earlier_peer = Wait::Member {
+        member: "main-0".to_owned(),
+    };
+    assert!(earlier_peer.is_expected(Duration::from_secs(5)));
+    assert!(!earlier_peer.is_expected(Duration::from_secs(30)));
 }
 
 #[test]
