@@ -4,7 +4,8 @@ use druid_etcd_format::Revision;
 use druid_util::duration::later;
 use jiff::{SignedDuration, Timestamp};
 
-use super::full::FullAttempt;
+use super::flush_state::{Flush, FlushStart, ReportedRevision};
+use super::full_attempt::FullAttempt;
 use super::watch::WatchState;
 use super::{RevisionRegressed, Running};
 use crate::snapshotter::failing::{Moment, Op};
@@ -13,50 +14,6 @@ use crate::snapshotter::{Action, Answer, Denial};
 
 /// Time allowed for a watch that is behind etcd to deliver any revision.
 pub(super) const WATCH_STALL_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
-
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Flush {
-    Idle,
-    QueryingRevision {
-        start: FlushStart,
-        /// The highest revision that was known before the query. Later events can be ahead of the response.
-        highest_observed: Revision,
-        /// The last delivered revision when the query began.
-        delivered: Option<Revision>,
-    },
-    AwaitingWatch {
-        start: FlushStart,
-        goal: Revision,
-        /// The last delivered revision when the wait began.
-        delivered: Option<Revision>,
-    },
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct FlushStart {
-    pub(super) at: Timestamp,
-    sequence: u64,
-}
-
-/// A revision that includes every write acknowledged before `at`.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ReportedRevision {
-    pub(super) revision: Revision,
-    pub(super) at: Timestamp,
-    /// Identifies the flush that has queried it.
-    sequence: u64,
-}
-
-impl Flush {
-    pub(super) fn started_at_mut(&mut self) -> Option<&mut Timestamp> {
-        match self {
-            Self::Idle => None,
-            Self::QueryingRevision { start, .. } | Self::AwaitingWatch { start, .. } => {
-                Some(&mut start.at)
-            }
-        }
-    }
-}
 
 impl Running {
     pub(super) fn start_flush_if_due(&mut self, shared: &mut Shared, now: Timestamp) {

@@ -3,74 +3,14 @@
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
 
-use super::flush::Flush;
+use super::flush_state::Flush;
+use super::full_attempt::{FullAttempt, Stage};
 use super::watch::Continuity;
 use super::{RevisionRegressed, Running};
 use crate::listing::Object;
 use crate::snapshotter::failing::{Moment, Op};
 use crate::snapshotter::shared::{PendingRequest, Role, Shared, created_at};
 use crate::snapshotter::{Action, Answer, Denial, FullSnapshotReason, Lease, Schedule};
-
-/// A full snapshot in progress.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct FullAttempt {
-    stage: Stage,
-    is_final: bool,
-    sequence: u64,
-    pub(super) started_at: Timestamp,
-    /// The highest revision that was known before this snapshot started.
-    highest_observed: Revision,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Stage {
-    /// etcd has not reported the revision for the name yet. The watch is on hold meanwhile.
-    Naming,
-    /// The snapshot is named, and no watch follows it yet.
-    AwaitingWatch(Revision),
-    /// The snapshot is named, and a watch has been started for the later revisions. If that watch ends, the snapshot does
-    /// not start another.
-    Watched(Revision),
-}
-
-impl FullAttempt {
-    pub(super) fn named(&self) -> Option<Revision> {
-        match self.stage {
-            Stage::Naming => None,
-            Stage::AwaitingWatch(named) | Stage::Watched(named) => Some(named),
-        }
-    }
-
-    pub(super) fn holds_watch(&self) -> bool {
-        matches!(self.stage, Stage::Naming)
-    }
-
-    /// Returns the revision after which a new watch starts, at most once.
-    pub(super) fn claim_watch_start(&mut self) -> Option<Revision> {
-        let Stage::AwaitingWatch(named) = self.stage else {
-            return None;
-        };
-        self.stage = Stage::Watched(named);
-        Some(named)
-    }
-
-    /// Answers the requests that preceded this snapshot. Only a final snapshot satisfies a request for one.
-    fn answer_requests(&self, object: &Object, shared: &mut Shared) {
-        let is_served = |request: &PendingRequest| {
-            request.wants_full()
-                && request.precedes(self.sequence)
-                && (self.is_final || !request.wants_final())
-        };
-        shared.answer(&Answer::Taken(Box::new(object.clone())), is_served);
-    }
-
-    /// Ends the hold on the watch, which otherwise ends when the snapshot is named.
-    fn release_watch(&self, shared: &mut Shared) {
-        if self.holds_watch() {
-            shared.emit(Action::ReleaseWatch);
-        }
-    }
-}
 
 impl Running {
     pub(super) fn follow_schedule(&mut self, schedule: &impl Schedule, now: Timestamp) {

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 
 use super::Running;
 use super::coverage::raise;
-use super::full::FullAttempt;
+use super::full_attempt::FullAttempt;
 use crate::listing::Object;
 use crate::snapshotter::failing::{Moment, Op};
 use crate::snapshotter::shared::{PendingRequest, Shared};

@@ -3,8 +3,8 @@
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
 
-use super::flush::Flush;
-use super::full::FullAttempt;
+use super::flush_state::Flush;
+use super::full_attempt::FullAttempt;
 use super::{RevisionRegressed, Running};
 use crate::snapshotter::failing::{Moment, Op};
 use crate::snapshotter::shared::Shared;
