@@ -8,8 +8,7 @@ use serde::Serialize;
 
 /// The time that a restore takes at any size, mostly to replace the pods.
 const FIXED_SECONDS: u64 = 10;
-/// About a third of the rate of a recovery from the backup in `BENCHMARKS.md`. The margin is for network volumes, and for
-/// CPUs without SHA extensions.
+/// Below the lowest rate of a restore or a recovery in `BENCHMARKS.md`, which is that with 4 GiB.
 const DATABASE_BYTES_PER_SECOND: u64 = 40 << 20;
 /// How well the benchmark's objects in JSON compress. With encrypted values, the estimate is too long.
 const COMPRESSION_RATIO: u64 = 5;
