@@ -35,10 +35,16 @@ fn refuse_restore_with_peers(inputs: &StartInputs) -> RuleResult {
         DataCondition::Usable | DataCondition::Undecidable(_) => String::new(),
     };
 
-    if inputs.run_history == RunHistory::Before {
-        refuse(Refusal::NoQuorum { why })
-    } else {
-        refuse(Refusal::PrefixInUse { why })
+    match (&inputs.run_history, &inputs.peer_history) {
+        (RunHistory::Before, _) => refuse(Refusal::NoQuorum { why }),
+        (RunHistory::Never, PeerHistory::NotYet) => Err(Probe::PeerHistory),
+        // The other members of a new cluster can store its first snapshot before they are in the client Service.
+        (RunHistory::Never, PeerHistory::Ran(member)) => wait(Wait::Member {
+            member: member.to_string(),
+        }),
+        (RunHistory::Never | RunHistory::NotKept | RunHistory::Unknown(_), _) => {
+            refuse(Refusal::PrefixInUse { why })
+        }
     }
 }
 

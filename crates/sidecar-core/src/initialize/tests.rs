@@ -471,6 +471,19 @@ fn new_member_on_a_used_prefix_names_both_remedies() {
 }
 
 #[test]
+fn late_member_does_not_take_the_backups_of_its_peers_for_a_used_prefix() {
+    let next = decide(&StartInputs {
+        store: StoreState::Holds(revision(1)),
+        peer_history: PeerHistory::Ran("main-0".into()),
+        is_multi_member: true,
+        ..inputs()
+    });
+
+    let member = "main-0".to_owned();
+    assert_eq!(next, Ok(Decision::Wait(Wait::Member { member })));
+}
+
+#[test]
 fn member_without_data_or_quorum_does_not_bootstrap() {
     let (of, silent) = (one_of_three, MembershipStatus::Silent);
     for (data, store, ran) in [
