@@ -43,16 +43,20 @@ impl Object {
     }
 }
 
-/// Returns whether a text has the key `kind`, which every Kubernetes object has, and no provider's credentials do. It
-/// does not parse the text, so that a manifest with a syntax error is recognized too.
+/// The keys of a manifest beside `kind`. A provider's credentials can have a `kind` among their ignored keys.
+const MANIFEST_KEYS: [&str; 5] = ["apiVersion", "metadata", "items", "data", "stringData"];
+
+/// Returns whether a text has the keys of a Kubernetes object. It does not parse the text, so that a manifest with a
+/// syntax error is recognized too.
 pub(super) fn is_manifest(text: &str) -> bool {
-    let mut entries = text.split(['\n', '\r', '{', ',']);
-    entries.any(|entry| {
-        let key = entry
-            .split_once(':')
-            .map(|(key, _)| key.trim().trim_matches(['"', '\'']));
-        key == Some("kind")
-    })
+    has_key(text, "kind") && MANIFEST_KEYS.iter().any(|key| has_key(text, key))
+}
+
+fn has_key(text: &str, wanted: &str) -> bool {
+    let entries = text.split(['\n', '\r', '{', ',']);
+    entries
+        .filter_map(|entry| entry.split_once(':'))
+        .any(|(key, _)| key.trim().trim_matches(['"', '\'']) == wanted)
 }
 
 /// Returns the decoded keys of the only Secret.

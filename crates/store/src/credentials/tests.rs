@@ -710,6 +710,14 @@ fn only_secret_of_a_list_or_of_several_documents_is_decoded() {
 }
 
 #[test]
+fn json_credentials_may_have_an_ignored_key_named_kind() {
+    let text =
+        r#"{"kind": "backup", "region": "eu", "accessKeyID": "id", "secretAccessKey": "secret"}"#;
+
+    assert_eq!(s3_from_file(text).unwrap().region, "eu");
+}
+
+#[test]
 fn unusable_file_is_refused_in_its_own_format() {
     for (text, cause) in [
         (ETCD.to_owned(), "it has no Secret"),
