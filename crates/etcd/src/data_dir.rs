@@ -55,6 +55,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use druid_common::files::atomic;
 use druid_etcd_format::Revision;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -319,8 +320,7 @@ fn is_absent(error: &io::Error) -> bool {
 }
 
 fn sync_dir(path: &Path) -> Result<(), DataDirError> {
-    let synced = File::open(path).and_then(|dir| dir.sync_all());
-    synced.map_err(DataDirError::io(path))
+    atomic::sync_directory(path).map_err(DataDirError::io(path))
 }
 
 /// Marks a crash point between two changes on disk. A test kills the process at each one in turn.

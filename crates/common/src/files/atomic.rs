@@ -73,7 +73,8 @@ fn create(path: &Path, readers: Readers) -> io::Result<File> {
     }
 }
 
-fn sync_directory(path: &Path) -> io::Result<()> {
+/// Makes the creation, rename or removal of a directory's entries durable.
+pub fn sync_directory(path: &Path) -> io::Result<()> {
     match File::open(path)?.sync_all() {
         // Some network and shared file systems have no `fsync` for directories, and return `EINVAL`.
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
