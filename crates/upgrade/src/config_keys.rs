@@ -318,7 +318,7 @@ fn removed_key(key: &str, to: Version) -> Refusal {
     let remedy = match key {
         FREELIST_3_4 => format!("also set `{FREELIST_3_5}` to the same value"),
         FREELIST_3_5 => format!("also set `{FREELIST_3_4}` to the same value"),
-        _ => restart_remedy(key, to.minor, |name| {
+        _ => replacement_remedy(key, to.minor, |name| {
             keys(to.minor).is_some_and(|it| it.contains(name))
         }),
     };
@@ -381,7 +381,7 @@ fn spelling(key: &str, minor: Minor, exists: impl Fn(&str) -> bool) -> Option<Sp
 }
 
 /// Returns the remedy for a key or a flag that a minor version lacks. `exists` reports whether it accepts a name.
-pub(super) fn restart_remedy(key: &str, minor: Minor, exists: impl Fn(&str) -> bool) -> String {
+pub(super) fn replacement_remedy(key: &str, minor: Minor, exists: impl Fn(&str) -> bool) -> String {
     if key == "feature-gates" {
         return "replace each gate in `feature-gates` with its `experimental-` option".to_owned();
     }

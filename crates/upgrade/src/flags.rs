@@ -52,7 +52,7 @@ pub fn evaluate(flags: &Config, from: Version, to: Version) -> Vec<Refusal> {
         remedy: if flag == COMPATIBLE {
             "remove the flag, and pass it again for a rollback to 3.4".to_owned()
         } else {
-            config_keys::restart_remedy(flag, to.minor, |name| accepts(to.minor, name))
+            config_keys::replacement_remedy(flag, to.minor, |name| accepts(to.minor, name))
         },
     });
     let rejected_values = config_keys::rejected_values(flags, to);
