@@ -26,6 +26,7 @@ pub mod metrics;
 pub mod ops_task;
 pub mod permissions;
 pub mod pod_blocker;
+mod pod_conditions;
 pub mod pods;
 mod reader;
 mod released_messages;

@@ -10,6 +10,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Event, Pod};
 use thiserror::Error;
 
+use crate::pod_conditions::condition_if;
+
 /// A new pod is briefly unschedulable while its volume is provisioned.
 const SCHEDULING_GRACE: SignedDuration = SignedDuration::from_secs(15);
 
@@ -35,10 +37,7 @@ pub enum PodBlocker {
 
 impl PodBlocker {
     pub fn from_pod(pod: &Pod, now: Timestamp) -> Option<Self> {
-        let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
-        let unscheduled = conditions
-            .find(|condition| condition.type_ == "PodScheduled")
-            .filter(|condition| Truth::from_status(&condition.status) == Truth::False)?;
+        let unscheduled = condition_if(pod, "PodScheduled", Truth::False)?;
 
         let age = now.duration_since(pod.metadata.creation_timestamp.as_ref()?.0);
         if age < SCHEDULING_GRACE {

@@ -2,26 +2,12 @@
 
 mod facts;
 
-use druid_api::conditions::Truth;
 use druid_upgrade::etcd::links::SETTLE_TIME;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, PodCondition};
+use k8s_openapi::api::core::v1::Pod;
 
 pub use self::facts::{PodFacts, PodProblem};
-
-pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
-    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
-    conditions.find(|condition| condition.type_ == kind)
-}
-
-/// Returns a condition if it has the given status.
-pub fn condition_if<'a>(pod: &'a Pod, kind: &str, status: Truth) -> Option<&'a PodCondition> {
-    condition(pod, kind).filter(|condition| Truth::from_status(&condition.status) == status)
-}
-
-pub fn is_true(pod: &Pod, kind: &str) -> bool {
-    condition_if(pod, kind, Truth::True).is_some()
-}
+pub use crate::pod_conditions::{condition, condition_if, is_true};
 
 /// Returns when the pod last became ready or unready.
 pub(crate) fn readiness_changed_at(pod: &Pod) -> Option<Timestamp> {

@@ -90,7 +90,7 @@ fn condition(ended: &JobOutcome, before: &[Condition], now: Timestamp) -> Condit
     let now = Time::seconds(now);
     let fresh = Condition {
         kind: kind(ended).to_owned(),
-        status: "True".to_owned(),
+        status: Truth::True.word().to_owned(),
         last_transition_time: now.clone(),
         last_update_time: now,
         reason: ended.reason.clone(),

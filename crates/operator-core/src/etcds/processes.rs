@@ -21,6 +21,7 @@
 //! *kubelet restarts a crashing container.* The pod alternates between `Failing` and `Running`. The number of exits comes
 //! from the restart count, so it survives that, and also a restart of the operator.
 
+use druid_api::conditions::Truth;
 pub use druid_upgrade::etcd::cluster::Process;
 use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_upgrade::etcd::version::Version;
@@ -29,7 +30,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodSpec};
 
 use super::in_place::{Patched, statuses};
-use crate::pods::condition;
+use crate::pods::condition_if;
 
 /// The name of the etcd container.
 pub(super) const ETCD: &str = "etcd";
@@ -200,11 +201,8 @@ fn start_blocker(pod: &Pod) -> Option<String> {
 }
 
 fn scheduling_failure(pod: &Pod) -> Option<&str> {
-    let scheduled = condition(pod, "PodScheduled")?;
-    if scheduled.status != "False" {
-        return None;
-    }
-    scheduled.message.as_deref()
+    let unscheduled = condition_if(pod, "PodScheduled", Truth::False)?;
+    unscheduled.message.as_deref()
 }
 
 /// Returns whether a pod cannot pull the image of a container that has never run. Replacing such a pod is safe, because

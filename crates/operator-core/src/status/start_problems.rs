@@ -88,7 +88,8 @@ pub fn start_warning(inputs: &StatusInputs, after: &EtcdStatus) -> Option<String
     describe(inputs)
 }
 
-/// Returns the start problems without etcd-druid's summary, for display.
+/// Returns the start problems, if there are any. The status has no field for them, and the summary before them is
+/// etcd-druid's message, which is API.
 pub fn not_started(status: &EtcdStatus) -> Option<&str> {
     let message = &find(status, Kind::AllMembersReady)?.message;
     message.strip_prefix(SUMMARY)?.strip_prefix(SEPARATOR)

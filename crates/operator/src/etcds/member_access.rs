@@ -162,8 +162,6 @@ impl Cluster {
     pub(crate) async fn survivors(&mut self) -> Result<Survivors, TaskFailure> {
         let etcd = self.etcd().await?;
         let (spec, mut objects) = self.objects(&etcd).await?;
-        let leases = self.apis.leases(&self.key).await;
-        let leases = leases.map_err(|error| failed(&error))?;
         let (mut resources, mut fresh) = (BTreeMap::new(), BTreeSet::new());
         for ordinal in 0..spec.replicas {
             let (member, pod) = (spec.member(ordinal), spec.pod(ordinal));
@@ -174,7 +172,7 @@ impl Cluster {
                 }
                 None => None,
             };
-            let lease = leases.iter().find(|it| it.name_any() == member);
+            let lease = objects.leases.iter().find(|it| it.name_any() == member);
             let owned = MemberResources::from_objects(objects.pods.get(&pod), pvc.as_ref(), lease);
             let renewed = lease.and_then(renew_time);
             let is_fresh = renewed.is_some_and(|it| now().duration_since(it) < FRESH_LEASE);
@@ -192,7 +190,7 @@ impl Cluster {
             resources,
             members,
             etcd,
-            shared: ops_task::EtcdMembers::shared_in(&leases),
+            shared: ops_task::EtcdMembers::shared_in(&objects.leases),
             source: spec.source,
             fresh,
         })

@@ -12,6 +12,7 @@ use kube::core::DeserializeGuard;
 use kube::runtime::watcher::{self, Event};
 use kube::{Client, Resource as _, ResourceExt as _};
 
+use crate::finalizers;
 use crate::object_key::ObjectKey;
 use crate::store::api;
 use crate::watch::{watch, watch_config};
@@ -111,7 +112,7 @@ async fn watch_secrets(
     while let Some(event) = events.next().await {
         match event {
             Ok(Event::InitApply(secret) | Event::Apply(secret)) => {
-                let held = secret.finalizers().iter().any(|it| it == names::FINALIZER);
+                let held = finalizers::has(&secret.metadata, names::FINALIZER);
                 let key = ObjectKey::of(&secret.metadata);
                 // A Secret with the correct finalizer needs a reconcile only if the finalizer blocks its deletion.
                 let deleting = secret.metadata.deletion_timestamp.is_some();

@@ -34,7 +34,7 @@ pub struct WarningEvent {
 pub(super) fn events(
     observed: &DoctorInputs,
     etcd: &str,
-    have_members_started: bool,
+    are_start_problems_over: bool,
     now: Timestamp,
 ) -> Answered<Vec<WarningEvent>> {
     let all = match super::answered(&observed.events) {
@@ -52,7 +52,7 @@ pub(super) fn events(
         .filter_map(|it| Some((last_seen(it)?, it)))
         .filter(|(at, _)| now.duration_since(*at) <= MAX_AGE)
         .filter(|(at, event)| !is_from_normal_start(event, *at, pods))
-        .filter(|(_, event)| !(have_members_started && is_start_report(event)))
+        .filter(|(_, event)| !(are_start_problems_over && is_start_report(event)))
         .collect();
     ours.sort_by(|(a, _), (b, _)| b.cmp(a));
     let warnings = ours
@@ -73,8 +73,8 @@ fn is_about(event: &Event, etcd: &str) -> bool {
     let pod = name
         .rsplit_once('-')
         .filter(|(_, at)| at.parse::<u16>().is_ok());
-    let claim = pod.and_then(|(before, _)| before.strip_suffix(etcd));
-    name == etcd || claim.is_some_and(|it| it.is_empty() || it.ends_with('-'))
+    let pvc_prefix = pod.and_then(|(before, _)| before.strip_suffix(etcd));
+    name == etcd || pvc_prefix.is_some_and(|it| it.is_empty() || it.ends_with('-'))
 }
 
 /// Returns whether an Event only reports a wait that ended soon afterwards, when the pod became ready.

@@ -110,7 +110,7 @@ pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
     };
     let cluster = cluster(observed, assessment, &members);
     let has_absent_member = assessment.is_some_and(|it| it.absent_members().next().is_some());
-    let have_members_started = !has_absent_member || not_started(&status).is_none();
+    let are_start_problems_over = !has_absent_member || not_started(&status).is_none();
 
     let mut report = Report {
         namespace: namespace.clone(),
@@ -135,7 +135,7 @@ pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
             .pop()
             .filter(|it| it.phase.is_some() || it.paused),
         tasks: tasks::tasks(observed, name),
-        events: events::events(observed, name, have_members_started, now),
+        events: events::events(observed, name, are_start_problems_over, now),
         known_issues: versions(&members).flat_map(known_issues).collect(),
         members,
         cluster,

@@ -5,7 +5,6 @@ use druid_operator_core::etcds::sharing::{Role, Stop, marks, stop};
 use druid_operator_core::etcds::{effective_spec, state};
 use druid_operator_core::render::{is_owned_by, owner_labels};
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::ResourceExt as _;
 use kube::api::{Api, ApiResource, ListParams, ObjectMeta, PostParams};
 
 use super::children::kinds;
@@ -26,7 +25,7 @@ pub(crate) async fn prepare_deletion(
     etcd: &mut Etcd,
     auto_reconcile: bool,
 ) -> Result<Stop, ApiError> {
-    let has = |finalizer| etcd.finalizers().iter().any(|it| it == finalizer);
+    let has = |finalizer| finalizers::has(&etcd.metadata, finalizer);
     if !Role::of(etcd).is_shared() || !has(names::FINALIZER) || has(ORPHAN) {
         return Ok(Stop::Now);
     }
