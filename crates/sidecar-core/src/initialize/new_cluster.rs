@@ -29,22 +29,26 @@ pub(super) fn restore_backup(inputs: &StartInputs) -> RuleResult {
 }
 
 fn refuse_restore_with_peers(inputs: &StartInputs) -> RuleResult {
-    let why = match assess_data(inputs)? {
-        DataCondition::Unusable(defect) => defect.to_string(),
+    let (why, is_missing_data) = match assess_data(inputs)? {
+        DataCondition::Unusable(defect) => (defect.to_string(), defect.is_missing_data()),
         // `keep_intact_data` has decided these cases.
-        DataCondition::Usable | DataCondition::Undecidable(_) => String::new(),
+        DataCondition::Usable | DataCondition::Undecidable(_) => (String::new(), false),
     };
+    if inputs.run_history == RunHistory::Before {
+        return refuse(Refusal::NoQuorum { why });
+    }
 
-    match (&inputs.run_history, &inputs.peer_history) {
-        (RunHistory::Before, _) => refuse(Refusal::NoQuorum { why }),
-        (RunHistory::Never, PeerHistory::NotYet) => Err(Probe::PeerHistory),
+    let is_first_start = is_missing_data && inputs.run_history == RunHistory::Never;
+    match &inputs.peer_history {
+        PeerHistory::NotYet if is_first_start => Err(Probe::PeerHistory),
         // The other members of a new cluster can store its first snapshot before they are in the client Service.
-        (RunHistory::Never, PeerHistory::Ran(member)) => wait(Wait::Member {
+        PeerHistory::Ran(member) if is_first_start => wait(Wait::Member {
             member: member.to_string(),
         }),
-        (RunHistory::Never | RunHistory::NotKept | RunHistory::Unknown(_), _) => {
-            refuse(Refusal::PrefixInUse { why })
-        }
+        PeerHistory::NotYet
+        | PeerHistory::Ran(_)
+        | PeerHistory::NeverRan
+        | PeerHistory::Unknown(..) => refuse(Refusal::PrefixInUse { why }),
     }
 }
 
