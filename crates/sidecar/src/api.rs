@@ -193,6 +193,11 @@ impl Api {
         *self.leadership.borrow() == Leadership::Leads
     }
 
+    /// Like [`Self::is_leader`], but false while the poll hangs. A call to a hung member can time out before that poll does.
+    async fn is_responsive_leader(&self) -> bool {
+        self.refresh.now().await && *self.leadership.borrow() == Leadership::Leads
+    }
+
     async fn initialization_status(&self, query: &str) -> ServerResponse {
         if parameter(query, handshake::WAIT_PARAMETER).is_some() {
             self.initialization.await_result(handshake::MAX_WAIT).await;
@@ -535,7 +540,7 @@ impl Api {
         };
         match result {
             // The member is the likely cause, so the next leader may succeed.
-            Err(NoSnapshot::Failed(why)) if !self.is_leader().await => {
+            Err(NoSnapshot::Failed(why)) if !self.is_responsive_leader().await => {
                 tracing::warn!(
                     why = why.to_string(),
                     "snapshot request failed while the leader was lost"

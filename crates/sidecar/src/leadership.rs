@@ -31,11 +31,10 @@ impl Refresh {
         (Self(sender), requests)
     }
 
-    pub(crate) async fn now(&self) {
+    /// Returns whether a poll has ended in time. Otherwise the known role is older than this call.
+    pub(crate) async fn now(&self) -> bool {
         let (waiter, done) = oneshot::channel();
-        if self.0.try_send(waiter).is_ok() {
-            let _ = tokio::time::timeout(Self::DEADLINE, done).await;
-        }
+        self.0.try_send(waiter).is_ok() && tokio::time::timeout(Self::DEADLINE, done).await.is_ok()
     }
 }
 
@@ -47,5 +46,21 @@ pub(crate) async fn stays_unknown(mut leadership: watch::Receiver<Leadership>, p
         if !matches!(tokio::time::timeout(period, known_again).await, Ok(Ok(_))) {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn refresh_reports_whether_the_poll_has_ended() {
+        let (refresh, mut requests) = Refresh::channel();
+
+        let poll = async { drop(requests.recv().await) };
+        let (is_current, ()) = tokio::join!(refresh.now(), poll);
+        assert!(is_current);
+
+        assert!(!refresh.now().await, "the member hangs");
     }
 }
