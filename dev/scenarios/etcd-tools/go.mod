@@ -1,7 +1,7 @@
 // The peers of the benchmarks.
 module druid.local/etcd-tools
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	go.etcd.io/etcd/etcdctl/v3

@@ -1,8 +1,8 @@
 module druid.local/processes
 
-go 1.24.0
+go 1.27.0
 
 require (
-	github.com/fsnotify/fsnotify v1.9.0
-	golang.org/x/sys v0.13.0
+	github.com/fsnotify/fsnotify v1.10.1
+	golang.org/x/sys v0.51.0
 )

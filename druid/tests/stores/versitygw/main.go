@@ -30,7 +30,7 @@ func run(ctx context.Context, arguments []string) error {
 	// The numbers are the defaults of its own command.
 	config := embedgw.Config{
 		MaxConnections: 250000, MaxRequests: 100000, MultipartMaxParts: 10000,
-		IAMCacheTTL: 120, IAMCachePrune: 3600, Version: "1.8.0",
+		IAMCacheTTL: 120, IAMCachePrune: 3600, Version: "1.12.0",
 	}
 	options := posix.PosixOpts{Concurrency: 5000, IOBufferSize: 1 << 20, CopyObjectThreshold: 5 << 30}
 	options.SetNewDirPerm(0o755)
