@@ -9,8 +9,9 @@
 
 # This stage takes no arguments and copies only the sources, so the images of all etcd versions share it from the cache.
 FROM docker.io/library/rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1 AS compile
-# Use the base image's toolchain instead of downloading a newer one.
-ENV RUSTUP_TOOLCHAIN=1.95.0
+# The base image provides glibc, the C compiler and rustup. Its own Rust version is too old for druid.
+ENV RUSTUP_TOOLCHAIN=1.100.1
+RUN rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
 WORKDIR /druid
 COPY Cargo.toml Cargo.lock ./
 COPY .cargo .cargo

@@ -8,7 +8,7 @@ permissions:
   contents: read
 env:
   # rust-toolchain.toml follows stable, where a new lint would fail an unchanged commit.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 concurrency:
   group: ci-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}

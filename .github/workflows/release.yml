@@ -6,7 +6,7 @@ on:
 permissions:
   contents: read
 env:
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
   TEST: ${{ endsWith(github.ref_name, '-test') && 'true' || '' }}
 jobs:
   ci:
@@ -32,6 +32,7 @@ jobs:
     - uses: actions/checkout@v6
       with:
         persist-credentials: false
+    - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
     - run: cargo xtask release --tag "$GITHUB_REF_NAME" ${TEST:+--test} --build-only --rehearse
     - uses: actions/upload-artifact@v7
       with:

@@ -5,10 +5,7 @@ use std::process::ExitCode;
 
 use clap::{Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use druid_backup::commands::{self, warnings};
-use druid_common::exit::USAGE;
-use druid_common::exit::fail;
-use druid_common::exit::misread;
-use druid_common::exit::on;
+use druid_common::exit::{USAGE, misread, on, print_error};
 use druid_kubectl as kubectl;
 use druid_operator as operator;
 use druid_operator::crds;
@@ -96,7 +93,7 @@ pub(crate) fn run(line: Vec<OsString>) -> ExitCode {
     let (line, ignored) = match command_line(line) {
         Ok(read) => read,
         Err(why) => {
-            fail(why);
+            print_error(why);
             return USAGE.into();
         }
     };
@@ -225,7 +222,7 @@ fn command_line(
                 None => of_server(flag).or_else(|| sidecar::ignored(flag)),
             });
             if !sifted.ignored.is_empty() {
-                fail(format_args!(
+                print_error(format_args!(
                     "ignoring flags that have no effect on this command: --{}",
                     sifted.ignored.join(", --")
                 ));

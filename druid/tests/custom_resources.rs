@@ -3,17 +3,17 @@
 
 use std::process::Command;
 
-use assert_cmd::cargo::cargo_bin;
 use kube::api::{Api, DeleteParams, DynamicObject, Patch, PatchParams, PostParams};
 use kube::{Client, Error};
 use serde_json::{Value, json};
 use test_support::cluster::Cluster;
+use test_support::druid_binary;
 use test_support::kube_api::{client, define, goldens, resources, yaml, yaml_files};
 
 #[test]
 fn crds_are_printed_by_any_of_their_names() {
     let crds = |names: &[&str]| {
-        let mut druid = Command::new(cargo_bin("druid"));
+        let mut druid = Command::new(druid_binary());
         druid.arg("crds").args(names).output().unwrap()
     };
     for (names, kinds) in [

@@ -12,12 +12,12 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use assert_cmd::cargo::cargo_bin;
 use kube::Client;
 use kube::api::{DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use test_support::ca::Authority;
 use test_support::cluster::Cluster;
+use test_support::druid_binary;
 use test_support::kube_api::{client, define, resources};
 use test_support::wait::until_async;
 
@@ -35,7 +35,7 @@ fn druid(cluster: &Cluster, namespace: &str, args: &[&str]) -> Command {
 
 /// Runs the binary without any kubeconfig.
 fn bare() -> Command {
-    let mut druid = Command::new(cargo_bin("druid"));
+    let mut druid = Command::new(druid_binary());
     druid.stdin(Stdio::null());
     for name in ["KUBECONFIG", "HOME", "KUBERNETES_SERVICE_HOST"] {
         druid.env_remove(name);
@@ -284,7 +284,7 @@ async fn namespace_and_context_come_from_the_kubeconfig_as_for_kubectl() {
     std::fs::create_dir_all(home.join(".kube")).unwrap();
     std::fs::copy(&config, home.join(".kube/config")).unwrap();
     let plugin = dir.path().join("kubectl-druid");
-    symlink(cargo_bin("druid"), &plugin).unwrap();
+    symlink(druid_binary(), &plugin).unwrap();
     let mut plugin = Command::new(plugin);
     plugin
         .env_remove("KUBECONFIG")
@@ -319,7 +319,7 @@ fn connection_errors_name_the_cause() {
     let dir = tempfile::tempdir().unwrap();
     // `druid snapshot` is another command, with other flags.
     let plugin = dir.path().join("kubectl-druid");
-    symlink(cargo_bin("druid"), &plugin).unwrap();
+    symlink(druid_binary(), &plugin).unwrap();
     let mut snapshot = Command::new(plugin);
     snapshot
         .env_remove("KUBECONFIG")
@@ -1252,7 +1252,7 @@ async fn terminal_prompts_for_confirmation() {
     create_etcd(&client, space, "main", &healthy()).await;
     cluster.kubectl(&["-n", space, "label", "etcd", "main", "asked=yes"]);
     let answered = |answer: &str| {
-        let (program, config) = (cargo_bin("druid"), cluster.kubeconfig());
+        let (program, config) = (druid_binary(), cluster.kubeconfig());
         let line = format!(
             "{} kubectl -n {space} --kubeconfig {} reconciliation suspend -l asked=yes",
             program.display(),
@@ -1641,7 +1641,7 @@ async fn kubectl_completes_the_plugin() {
     create_etcd(&client, "completed", "events", &healthy()).await;
     let dir = tempfile::tempdir().unwrap();
     for name in ["kubectl-druid", "kubectl_complete-druid"] {
-        symlink(cargo_bin("druid"), dir.path().join(name)).unwrap();
+        symlink(druid_binary(), dir.path().join(name)).unwrap();
     }
     let complete = |words: &[&str]| {
         let mut kubectl = cluster.kubectl_alone();

@@ -155,8 +155,7 @@ fn runbook_commands_exist() {
     }
     assert!(reported.len() >= 4, "{reported:?}");
     for command in reported {
-        let output = assert_cmd::Command::cargo_bin("druid")
-            .unwrap()
+        let output = assert_cmd::Command::new(test_support::druid_binary())
             .arg("kubectl")
             .args(command.split_whitespace())
             .arg("--help")

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use assert_cmd::cargo::cargo_bin;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use test_support::cluster::Cluster;
+use test_support::druid_binary;
 use test_support::etcd::{free_ports, http_get};
 use test_support::tcp_proxy::{Mode, relay};
 use test_support::wait::eventually;
@@ -19,7 +19,7 @@ const HEAD: &str =
     "apiVersion: config.druid.gardener.cloud/v1alpha1\nkind: OperatorConfiguration\n";
 
 fn druid(kubeconfig: Option<&Path>) -> Command {
-    let mut druid = Command::new(cargo_bin("druid"));
+    let mut druid = Command::new(druid_binary());
     druid.arg("operator").stdin(Stdio::null());
     for variable in [
         "IMAGEVECTOR_OVERWRITE",

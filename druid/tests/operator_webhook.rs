@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use assert_cmd::cargo::cargo_bin;
 use druid_operator_core::render::owner_labels;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -19,6 +18,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use test_support::ca::Authority;
 use test_support::cluster::Cluster;
+use test_support::druid_binary;
 use test_support::etcd::{free_ports, http_get};
 use test_support::load_balancer::Balancer;
 use test_support::wait::eventually;
@@ -67,7 +67,7 @@ impl Replica {
         let file = dir.join(format!("{webhook}.yaml"));
         std::fs::write(&file, config.to_string()).unwrap();
         let log = dir.join(format!("{webhook}.log"));
-        let mut druid = Command::new(cargo_bin("druid"));
+        let mut druid = Command::new(druid_binary());
         for variable in ["IMAGEVECTOR_OVERWRITE", "KUBECONFIG", "RUST_LOG"] {
             druid.env_remove(variable);
         }

@@ -11,9 +11,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use assert_cmd::cargo::cargo_bin;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
+use test_support::druid_binary;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
 use test_support::etcd::{Cluster, free_ports, http_get, keeps};
 use test_support::wait::until;
@@ -32,7 +32,7 @@ struct CommandOutput {
 
 fn preflight(args: &[&str]) -> CommandOutput {
     let started = Instant::now();
-    let output = Command::new(cargo_bin("druid"))
+    let output = Command::new(druid_binary())
         .arg("preflight")
         .args(args)
         .output()

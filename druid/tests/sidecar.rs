@@ -13,12 +13,12 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use assert_cmd::cargo::cargo_bin;
 use druid_sidecar_core::member::{merge, parse_answer};
 use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
+use test_support::druid_binary;
 use test_support::etcd::Release;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
 use test_support::sidecar::backed::{call, enable_auth};
@@ -394,7 +394,7 @@ fn sidecar_exits_promptly_on_a_signal() {
 fn the_operator_s_command_line_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let port = test_support::etcd::free_ports(1)[0];
-    let mut server = Command::new(cargo_bin("druid"))
+    let mut server = Command::new(druid_binary())
         .args([
             "server",
             &format!("--server-port={port}"),
@@ -452,7 +452,7 @@ fn the_operator_s_command_line_is_accepted() {
 fn endpoints_file_is_reported_as_unsupported() {
     let warns = |path: &str| {
         // The invalid flag ends the sidecar before it listens.
-        let output = Command::new(cargo_bin("druid"))
+        let output = Command::new(druid_binary())
             .args(["server", "--reelection-period=10ms"])
             .env("ENDPOINTS", path)
             .output()
@@ -476,7 +476,7 @@ fn invalid_flag_is_named_in_the_error() {
         ("--etcd-defrag-timeout=15", "15"),
         ("--server-cert=/x", "--server-key"),
     ] {
-        let output = Command::new(cargo_bin("druid"))
+        let output = Command::new(druid_binary())
             .args(["server", arg])
             .output()
             .unwrap();

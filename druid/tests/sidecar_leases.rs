@@ -11,11 +11,11 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use assert_cmd::cargo::cargo_bin;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use test_support::cluster::Cluster;
+use test_support::druid_binary;
 use test_support::etcd::Release::{self, V3_4_34, V3_5_27};
 use test_support::sidecar::backed::{
     ask, await_based, call, is_covered, put, terminate_server, with_store,
@@ -389,7 +389,7 @@ fn genuine_store(home: &Path) {
 /// `druid compact` as an operator's job runs it.
 fn compact(home: &Path, namespace: &Namespace, lease: &str) -> Command {
     let below = |flag: &str, name: &str| format!("--{flag}={}", home.join(name).display());
-    let mut compact = Command::new(cargo_bin("druid"));
+    let mut compact = Command::new(druid_binary());
     compact
         .arg("compact")
         .arg(below("data-dir", "compaction.etcd"))

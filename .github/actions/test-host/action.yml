@@ -1,5 +1,5 @@
 name: Prepare a test host
-description: Installs Rust and Go, restores the cache, and lets the test suite run as root.
+description: Installs Rust, Go, Node.js and Python, restores the cache, and lets the test suite run as root.
 inputs:
   cache:
     description: The name of the cache. Only the first job with a name saves it, so each job of a matrix needs its own.
@@ -11,8 +11,14 @@ runs:
     run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt --target aarch64-apple-darwin
   - uses: actions/setup-go@v6
     with:
-      go-version: "1.26"
+      go-version: "1.27"
       cache: false
+  - uses: actions/setup-node@v6
+    with:
+      node-version: 26
+  - uses: actions/setup-python@v6
+    with:
+      python-version-file: .python-version
   - uses: actions/cache@v5
     with:
       path: ~/.cache/druid

@@ -58,6 +58,11 @@ pub fn on(command: impl Future<Output = ExitCode>) -> ExitCode {
 
 /// Prints an error to stderr and returns exit code 1.
 pub fn fail(why: impl std::fmt::Display) -> ExitCode {
-    output::eprint_line(format_args!("druid: {why}"));
+    print_error(why);
     ExitCode::FAILURE
+}
+
+/// Prints an error to stderr, after the name of the program.
+pub fn print_error(why: impl std::fmt::Display) {
+    output::eprint_line(format_args!("druid: {why}"));
 }

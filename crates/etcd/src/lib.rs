@@ -786,7 +786,7 @@ impl Client {
         use pb::downgrade_request::DowngradeAction::{Cancel, Enable};
         let request = pb::DowngradeRequest {
             action: if to.is_some() { Enable } else { Cancel }.into(),
-            version: to.map(|to| to.to_string()).unwrap_or_default(),
+            version: to.map_or_default(|to| to.to_string()),
         };
         self.call_as_user(
             "Downgrade",

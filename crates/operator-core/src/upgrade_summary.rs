@@ -77,9 +77,9 @@ pub fn summarize(
             let until = wait.deadline.map(Time::seconds);
             (Some(Time::seconds(wait.since)), until)
         }
-        Step::Observe(_) => before
-            .map(|it| (it.waiting_since.clone(), it.waiting_until.clone()))
-            .unwrap_or_default(),
+        Step::Observe(_) => {
+            before.map_or_default(|it| (it.waiting_since.clone(), it.waiting_until.clone()))
+        }
         Step::Wait(_) | Step::Done | Step::Act(_) | Step::Refuse(_) | Step::Halt(_) => (None, None),
     };
     let (next_change, overdue) = match step {

@@ -73,7 +73,7 @@ pub async fn run(args: Args) -> ExitCode {
         Ok(configured) => configured,
         Err(errors) => {
             for error in errors {
-                druid_common::exit::fail(format_args!("operator: {error}"));
+                druid_common::exit::print_error(format_args!("operator: {error}"));
             }
             return EXIT_INVALID_CONFIG.into();
         }

@@ -10,5 +10,5 @@ use k8s_openapi::api::core::v1::Secret;
 /// Returns the value under a key, or nothing if the key is missing.
 pub(super) fn value<'a>(secret: &'a Secret, key: &str) -> &'a [u8] {
     let value = secret.data.as_ref().and_then(|it| it.get(key));
-    value.map(|it| it.0.as_slice()).unwrap_or_default()
+    value.map_or_default(|it| it.0.as_slice())
 }

@@ -13,7 +13,7 @@ use druid_common::output;
 use druid_etcd::{self as etcd, Client, Endpoint};
 use druid_util::lines::Line;
 use rand::rngs::SmallRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use thiserror::Error;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -384,7 +384,7 @@ fn template_change_ends_only_the_halts_that_it_can_fix() {
         seen.silent(3);
         let of_want = |want: &DesiredState| decide(want, &record, &seen, NOW).record;
         let same = of_want(&wants(NEW, "a"));
-        assert_eq!((same.attempt, same.halt), (1, Some(halt.clone())));
+        assert_eq!((same.attempt, same.halt), (1, Some(halt)));
         let changed = of_want(&wants(NEW, "b"));
         assert_eq!(
             (changed.attempt == 2, changed.halt.is_none()),
@@ -800,7 +800,7 @@ fn failed_probe_write_is_ignored_under_nospace() {
         };
         let mute = seen.with_deep_reads_of(3, unwritable(), EQUAL);
         assert_eq!(why(&step(&want, &record, &mute)).code(), "ComingUp");
-        let mut full = mute.clone();
+        let mut full = mute;
         full.alarm(AlarmKind::NoSpace);
         assert_eq!(step(&want, &record, &full), restart(2, 1));
         full.alarm(AlarmKind::Unknown);

@@ -2,7 +2,7 @@
 //! TLS library.
 
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
-use der::{Decode as _, Header, Reader as _, SliceReader, Tag, TagNumber, Tagged as _};
+use der::{Decode as _, Header, SliceReader, Tag, TagNumber, Tagged as _};
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
@@ -59,7 +59,7 @@ fn validity(certificate: &[u8]) -> der::Result<u64> {
     enter(&mut reader)?;
     let version = Tag::ContextSpecific {
         constructed: true,
-        number: TagNumber::N0,
+        number: TagNumber(0),
     };
     // X.509 v1 certificates omit the version and start with the serial number.
     if AnyRef::decode(&mut reader)?.tag() == version {
@@ -71,7 +71,7 @@ fn validity(certificate: &[u8]) -> der::Result<u64> {
     enter(&mut reader)?;
     // `notBefore`.
     AnyRef::decode(&mut reader)?;
-    let since = if reader.peek_header()?.tag == Tag::UtcTime {
+    let since = if Tag::peek(&reader)? == Tag::UtcTime {
         UtcTime::decode(&mut reader)?.to_unix_duration()
     } else {
         GeneralizedTime::decode(&mut reader)?.to_unix_duration()
@@ -81,7 +81,7 @@ fn validity(certificate: &[u8]) -> der::Result<u64> {
 
 /// Consumes the header of a sequence.
 fn enter(reader: &mut SliceReader<'_>) -> der::Result<()> {
-    Header::decode(reader)?.tag.assert_eq(Tag::Sequence)?;
+    Header::decode(reader)?.tag().assert_eq(Tag::Sequence)?;
     Ok(())
 }
 

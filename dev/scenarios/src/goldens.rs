@@ -110,6 +110,5 @@ fn listed(path: &Path) -> Result<Vec<PathBuf>, GoldensError> {
 
 fn file_name(path: &Path) -> String {
     path.file_name()
-        .map(|name| name.to_string_lossy().into_owned())
-        .unwrap_or_default()
+        .map_or_default(|name| name.to_string_lossy().into_owned())
 }

@@ -34,10 +34,24 @@ pub mod workdir;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+// The dependency only enables the feature `simulated-clock`.
+use druid_common as _;
 pub use skip::skip;
 
 /// Returns the path of the `druid` binary that cargo built with the tests.
 pub fn druid_binary() -> &'static Path {
-    static PATH: LazyLock<PathBuf> = LazyLock::new(|| assert_cmd::cargo::cargo_bin("druid"));
+    static PATH: LazyLock<PathBuf> = LazyLock::new(|| workspace_binary("druid"));
     &PATH
+}
+
+/// Finds a binary in the profile directory, such as `target/debug`, which is an ancestor of every test binary.
+///
+/// Cargo sets `CARGO_BIN_EXE_*` only for the tests of the binary's own package, and `cargo xtask test` runs the test
+/// binaries without cargo.
+fn workspace_binary(name: &str) -> PathBuf {
+    let test = std::env::current_exe().unwrap();
+    let mut candidates = test.ancestors().map(|directory| directory.join(name));
+    candidates
+        .find(|path| path.is_file())
+        .unwrap_or_else(|| panic!("`{name}` is not built; run `cargo build --bin {name}`"))
 }

@@ -18,7 +18,7 @@ impl Named {
     }
 
     pub fn command(&self, verb: &str) -> Command {
-        let mut command = Command::new(assert_cmd::cargo::cargo_bin("testbed"));
+        let mut command = Command::new(crate::workspace_binary("testbed"));
         command
             .args(["cluster", verb, "--name", &self.0])
             .stdin(Stdio::null());

@@ -56,7 +56,7 @@ impl Relay {
             open: Vec::new(),
             refused: 0,
         }));
-        let listener = Some(listener).filter(|_| mode != Mode::Down);
+        let listener = (mode != Mode::Down).then_some(listener);
         let of_thread = Arc::clone(&shared);
         let thread = std::thread::spawn(move || run(listener, address, upstream, &of_thread));
         Ok(Self {

@@ -230,7 +230,7 @@ fn enabled_monitoring_matches_the_manifests() {
     assert_eq!(shown["metadata"]["labels"]["grafana_dashboard"], "1");
     let dashboard = shown["data"]["dashboard.json"].as_str().unwrap();
     let dashboard: Value = serde_json::from_str(dashboard).unwrap();
-    assert!(dashboard == monitoring::dashboard());
+    assert_eq!(dashboard, monitoring::dashboard());
     let mut manifests = monitoring::monitors();
     manifests.push(monitoring::rules());
     for object in &mut manifests {

@@ -3,10 +3,10 @@
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
-use assert_cmd::cargo::cargo_bin;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use test_support::druid_binary;
 
 use test_support::docs::{Block, blocks, tutorial};
 use test_support::operator::api_server::ApiServer;
@@ -27,7 +27,7 @@ impl Shell {
         let kubectl = cluster.kubectl_alone();
         symlink(kubectl.get_program(), dir.path().join("kubectl")).unwrap();
         for name in ["druid", "kubectl-druid"] {
-            symlink(cargo_bin("druid"), dir.path().join(name)).unwrap();
+            symlink(druid_binary(), dir.path().join(name)).unwrap();
         }
         let config = cluster.kubectl(&["config", "view", "--raw", "--flatten"]);
         std::fs::write(dir.path().join("config"), config).unwrap();

@@ -7,8 +7,8 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use assert_cmd::cargo::cargo_bin;
 use serde_json::{Value, json};
+use test_support::druid_binary;
 use testbed::deploy;
 
 use super::large::{OFFLOADED_BYTES, assert_no_hash_in_etcd};
@@ -209,7 +209,7 @@ fn await_halt(ns: &Namespace) {
 }
 
 fn acknowledge(ns: &Namespace) {
-    let output = Command::new(cargo_bin("druid"))
+    let output = Command::new(druid_binary())
         .args(["kubectl", "-n", ns.name, "upgrade", "acknowledge", MAIN])
         .env("KUBECONFIG", ns.operator.cluster.kubeconfig())
         .output()

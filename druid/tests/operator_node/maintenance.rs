@@ -3,8 +3,8 @@
 use std::process::Command;
 use std::time::Duration;
 
-use assert_cmd::cargo::cargo_bin;
 use serde_json::{Value, json};
+use test_support::druid_binary;
 use test_support::operator::get;
 
 use crate::operator_node::copies;
@@ -217,7 +217,7 @@ fn assert_scheduled_defragmentation_counts_in_the_sidecars_metrics(ns: &Namespac
 fn is_restorable(ns: &Namespace, covered: i64) {
     let cluster = &ns.operator.cluster;
     let plan = eventually("restore-plan succeeds", || {
-        let mut druid = Command::new(cargo_bin("druid"));
+        let mut druid = Command::new(druid_binary());
         druid.args([
             "kubectl",
             "-n",
@@ -253,7 +253,7 @@ fn is_restorable(ns: &Namespace, covered: i64) {
 fn is_healthy(ns: &Namespace) -> i64 {
     let cluster = &ns.operator.cluster;
     let report = eventually("the doctor finds nothing", || {
-        let mut druid = Command::new(cargo_bin("druid"));
+        let mut druid = Command::new(druid_binary());
         druid.args(["kubectl", "-n", ns.name, "doctor", "main", "-o", "json"]);
         let output = druid
             .arg("--kubeconfig")

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use assert_cmd::cargo::cargo_bin;
 use druid_api::{EtcdOpsTask, RestoreResult};
 use futures_util::StreamExt as _;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -14,6 +13,7 @@ use kube::runtime::reflector::{self, Store};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Client, ResourceExt as _};
 use serde_json::{Value, json};
+use test_support::druid_binary;
 use testbed::cluster::{ClientWeight, ControlPlane};
 use tokio::runtime::Runtime;
 
@@ -60,7 +60,7 @@ fn informer(runtime: &Runtime, server: &ControlPlane) -> Store<ConfigMap> {
 
 fn revision_before_the_deletions(ns: &Namespace) -> i64 {
     eventually("the history shows the deletions", || {
-        let output = Command::new(cargo_bin("druid"))
+        let output = Command::new(druid_binary())
             .arg("history")
             .arg(ns.bucket("main").join(format!("{}--main", ns.name)))
             .args(["--prefix", "/registry/configmaps/shop/", "-o", "json"])

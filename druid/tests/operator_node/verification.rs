@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use assert_cmd::cargo::cargo_bin;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
+use test_support::druid_binary;
 
 use super::docs::Shell;
 use super::tasks::task;
@@ -65,7 +65,7 @@ fn alter_deltas(directory: &Path) {
 }
 
 fn druid_verify(ns: &Namespace, flags: &str, code: i32) {
-    let (druid, store) = (cargo_bin("druid"), store(ns));
+    let (druid, store) = (druid_binary(), store(ns));
     Shell::new(ns).run(
         &format!("{} verify {} {flags}", druid.display(), store.display()),
         code,

@@ -45,7 +45,7 @@ pub enum Note {
     Conflict(Disagreement),
     #[error(
         "timeline {timeline} ({reason}) left timeline {parent}{}; list the other changes with --timeline {parent}",
-        revision.map(|it| format!(" after revision {it}")).unwrap_or_default()
+        revision.map_or_default(|it| format!(" after revision {it}"))
     )]
     Fork {
         timeline: TimelineId,

@@ -479,7 +479,7 @@ impl<S: Schedule> Snapshotter<S> {
 
     fn expire_requests(&mut self, now: Timestamp) {
         let cause = self.shared.failing.first_cause();
-        let last_failure = cause.map(|why| format!("; {why}")).unwrap_or_default();
+        let last_failure = cause.map_or_default(|why| format!("; {why}"));
 
         let answer = Answer::Refused(Denial::TimedOut { last_failure });
         self.shared

@@ -11,10 +11,11 @@ fn put(source: VersionSource, revision: i64, bytes: u64) -> Version {
 }
 
 fn figures(start: i64, versions: &[Version]) -> Figures {
+    let gap = 6..=7;
     let boundaries = Boundaries {
         snapshot: 10,
         start,
-        missing: vec![6..=7],
+        missing: vec![gap],
     };
     let mut history = KeyHistory::default();
     for version in versions {

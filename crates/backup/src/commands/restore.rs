@@ -62,7 +62,7 @@ pub async fn run(args: Args) -> ExitCode {
     let options = match args.options() {
         Ok(options) => options,
         Err(why) => {
-            output::fail("restore", &why);
+            druid_common::output::eprint_line(format_args!("druid restore: {why}"));
             return exit::USAGE.into();
         }
     };

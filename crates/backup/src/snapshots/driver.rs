@@ -28,7 +28,7 @@ use druid_store::encrypted::upload_name;
 use druid_store::location::Location;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use thiserror::Error;
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;

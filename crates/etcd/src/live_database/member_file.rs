@@ -130,7 +130,7 @@ impl MemberFile {
     /// Returns the buffer of the oldest chunk if the caller has dropped that chunk, and otherwise a new buffer.
     fn unused_buffer(&mut self) -> BytesMut {
         let dropped = self.returned.pop_front_if(|chunk| chunk.is_unique());
-        dropped.map(BytesMut::from).unwrap_or_default()
+        dropped.map_or_default(BytesMut::from)
     }
 
     pub(crate) async fn require_open_transaction(&mut self) -> Result<(), LiveReadError> {

@@ -80,13 +80,13 @@ impl Row {
             }
         };
         let status = etcd.status.as_ref();
-        let mut versions = status.map(versions).unwrap_or_default();
+        let mut versions = status.map_or_default(versions);
         if versions.is_empty() {
             versions.extend(image);
         }
         Self {
             ready: status.and_then(|it| it.ready),
-            members_ready: status.map(members_ready).unwrap_or_default(),
+            members_ready: status.map_or_default(members_ready),
             members: etcd.spec.replicas.0,
             versions,
             backup: backup(etcd),

@@ -38,7 +38,7 @@ pub fn effective_spec(etcd: &Etcd, approved: bool) -> Result<EffectiveSpec, Spec
         Ok(spec) => spec.pods.as_ref().err().cloned(),
         Err(problems) => Some(problems.clone()),
     };
-    let mut problems = problems.map(|it| it.0).unwrap_or_default();
+    let mut problems = problems.map_or_default(|it| it.0);
     let had_tls = status
         .and_then(|it| it.observed_spec.as_ref()?.get("tls"))
         .is_some();

@@ -231,9 +231,7 @@ impl State {
             .filter(|_| is_active || self.observed_generation == etcd.metadata.generation);
         Pruning {
             is_active,
-            kept: applied
-                .map(|it| keep_applied(etcd, it, is_active))
-                .unwrap_or_default(),
+            kept: applied.map_or_default(|it| keep_applied(etcd, it, is_active)),
             lost: Vec::new(),
         }
     }

@@ -86,7 +86,7 @@ impl Spec {
     /// Returns the errors of an Etcd, including those that affect only its pods.
     pub fn problems(etcd: &api::Etcd) -> Vec<SpecError> {
         match Self::parse(etcd) {
-            Ok(spec) => spec.pods.err().map(|it| it.0).unwrap_or_default(),
+            Ok(spec) => spec.pods.err().map_or_default(|it| it.0),
             Err(problems) => problems.0,
         }
     }

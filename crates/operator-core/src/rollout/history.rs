@@ -18,7 +18,7 @@ pub fn record_history(
     is_in_maintenance: bool,
     now: Timestamp,
 ) {
-    let mut history = before.upgrade.as_ref().map(history_of).unwrap_or_default();
+    let mut history = before.upgrade.as_ref().map_or_default(history_of);
 
     // A healthy period is stored when it ends, so that an idle Etcd causes no writes.
     if healthy_since(after).is_none() {

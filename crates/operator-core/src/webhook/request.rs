@@ -220,12 +220,7 @@ struct Metadata {
 /// Parses the review again, because no other rule needs the complete objects.
 fn only_restarts(body: &[u8]) -> Result<bool, serde_json::Error> {
     let mut review: Value = serde_json::from_slice(body)?;
-    let mut take = |pointer| {
-        review
-            .pointer_mut(pointer)
-            .map(Value::take)
-            .unwrap_or_default()
-    };
+    let mut take = |pointer| review.pointer_mut(pointer).map_or_default(Value::take);
     Ok(is_restart(
         take("/request/oldObject"),
         take("/request/object"),

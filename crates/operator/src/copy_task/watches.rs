@@ -74,7 +74,7 @@ impl CachedObject for WatchedJob {
     fn of(job: Job) -> Option<(ObjectKey, Self)> {
         let owners = job.metadata.owner_references.as_deref();
         let owner = owners.unwrap_or_default().first();
-        let owner = owner.map(|it| it.uid.clone()).unwrap_or_default();
+        let owner = owner.map_or_default(|it| it.uid.clone());
         let key = ObjectKey::of(&job.metadata);
         let watched = Self {
             task: part_of(&job.metadata)?,

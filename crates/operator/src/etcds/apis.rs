@@ -107,9 +107,7 @@ impl Apis {
         let stored = self
             .state_config_map(&ObjectKey::of(&etcd.metadata))
             .await?;
-        Ok(state::State::load(etcd, stored.as_ref())
-            .map(|it| it.current.grants)
-            .unwrap_or_default())
+        Ok(state::State::load(etcd, stored.as_ref()).map_or_default(|it| it.current.grants))
     }
 
     pub(super) async fn state_config_map(

@@ -36,7 +36,7 @@ use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use self::cluster::Members;
@@ -188,7 +188,7 @@ fn events(seed: u64) -> Vec<Event> {
     all.extend(fault.map(|it| (0, Action::Node(it))));
     let mut kinds: Vec<u8> = (0..23).collect();
     if focused {
-        kinds = kinds.into_iter().choose_multiple(&mut rng, 4);
+        kinds = kinds.into_iter().sample(&mut rng, 4);
     }
     for _ in 0..many {
         let of = usize::from(rng.random_ratio(1, 4));

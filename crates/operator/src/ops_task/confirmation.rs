@@ -102,9 +102,7 @@ async fn read_records(
     };
     Ok(ConfirmationRecords {
         config_map,
-        etcd_annotations: etcd
-            .map(|etcd| etcd.annotations().clone())
-            .unwrap_or_default(),
+        etcd_annotations: etcd.map_or_default(|etcd| etcd.annotations().clone()),
     })
 }
 

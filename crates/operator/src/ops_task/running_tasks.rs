@@ -168,7 +168,7 @@ impl RunningTasks {
     pub(super) fn progress(&self, uid: &str) -> Progress {
         let entries = self.lock();
         let entry = entries.by_uid.get(uid);
-        entry.map(|it| it.progress.clone()).unwrap_or_default()
+        entry.map_or_default(|it| it.progress.clone())
     }
 
     /// Marks the failed attempt as recorded in the status.

@@ -125,7 +125,9 @@ async fn handshake(port: u16, trusted: &[Vec<u8>]) -> Result<Vec<u8>, String> {
     for der in trusted {
         roots.add(CertificateDer::from(der.clone())).unwrap();
     }
-    let config = ClientConfig::builder()
+    let config = ClientConfig::builder_with_provider(druid_common::web::certificates::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_root_certificates(roots)
         .with_no_client_auth();
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));

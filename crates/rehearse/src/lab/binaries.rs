@@ -188,9 +188,7 @@ impl Binaries {
     /// Combines the flags with PATH and the `druid-etcd` installed next to this binary. Bundled binaries are extracted
     /// under `parent` on demand.
     pub(crate) fn from_flags(named: Vec<EtcdFlag>, dir: Option<PathBuf>, parent: PathBuf) -> Self {
-        let search = env::var_os("PATH")
-            .map(|path| env::split_paths(&path).collect())
-            .unwrap_or_default();
+        let search = env::var_os("PATH").map_or_default(|path| env::split_paths(&path).collect());
         Self {
             copies: Copies::beside_this_program(parent),
             ..Self::new(named, dir, search)

@@ -156,7 +156,7 @@ fn last_line(path: &Path, from: u64) -> io::Result<String> {
     let line = lines()
         .find(|line| is_fatal(line))
         .or_else(|| lines().next());
-    Ok(line.map(plain).unwrap_or_default())
+    Ok(line.map_or_default(plain))
 }
 
 fn is_fatal(line: &str) -> bool {

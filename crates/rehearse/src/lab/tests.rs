@@ -443,8 +443,7 @@ async fn nothing_outlives_a_parent_that_is_killed() {
         .map_while(Result::ok);
     let pids: Vec<u32> = lines
         .find_map(|line| Some(line.strip_prefix("pids ")?.to_owned()))
-        .map(|pids| pids.split(' ').map(|pid| pid.parse().unwrap()).collect())
-        .unwrap_or_default();
+        .map_or_default(|pids| pids.split(' ').map(|pid| pid.parse().unwrap()).collect());
     let lived = pids.iter().filter(|pid| alive(**pid)).count();
     parent.kill().unwrap();
     parent.wait().unwrap();

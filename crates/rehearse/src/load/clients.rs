@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use druid_etcd::{Error, Keys, Kv};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::Instant;
 
 use super::log::{Answer, DELETE_EVERY, Effect, Running, is_deleted_later};

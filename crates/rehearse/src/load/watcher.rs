@@ -27,7 +27,7 @@ pub(super) async fn run(shared: Arc<Shared>, index: u16, after: i64) {
     // Whether an application would hold a watch that clientv3 is resuming. Otherwise the next stream starts a new
     // watch, which cannot end before it has opened.
     let mut is_resuming = false;
-    for member in usize::from(index).. {
+    for member in usize::from(index)..usize::MAX {
         let seat = shared.roster.pick(member);
         let opened = seat
             .client

@@ -34,7 +34,7 @@ const JOIN_RETRY_DELAYS: [Duration; 6] = [
 
 pub(super) fn addresses(config: &MemberConfig, shared: Option<&Shared>) -> Addresses {
     Addresses {
-        foreign: shared.map(Shared::client_urls).unwrap_or_default(),
+        foreign: shared.map_or_default(Shared::client_urls),
         configured: config.file.all_client_urls(),
     }
 }

@@ -120,7 +120,7 @@ fn parallel_gzip_round_trips_at_block_boundaries() {
 fn worst_mix_of_segments_round_trips_within_the_size_bound() {
     for length in [4096, 4608, BLOCK_BYTES, 8 * BLOCK_BYTES + 5000] {
         let mut plain = vec![0; length];
-        rand::RngCore::fill_bytes(&mut SmallRng::seed_from_u64(1), &mut plain);
+        Rng::fill_bytes(&mut SmallRng::seed_from_u64(1), &mut plain);
         for byte in plain
             .chunks_mut(512)
             .skip(8)

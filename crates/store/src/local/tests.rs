@@ -232,5 +232,5 @@ async fn in_the_child_a_disk_is_full() {
         .put("p/b", body(&[bytes("x"), Piece::End]))
         .await
         .unwrap();
-    assert!(fs::metadata(root.join("p/b")).unwrap().size() == 1);
+    assert_eq!(fs::metadata(root.join("p/b")).unwrap().size(), 1);
 }

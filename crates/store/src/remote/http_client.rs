@@ -132,6 +132,5 @@ pub(super) fn element(body: &[u8], name: &str) -> String {
     let after = text.split_once(&format!("<{name}>")).map(|(_, it)| it);
     after
         .and_then(|it| it.split_once("</"))
-        .map(|(inside, _)| inside.to_owned())
-        .unwrap_or_default()
+        .map_or_default(|(inside, _)| inside.to_owned())
 }

@@ -167,9 +167,10 @@ fn of_google(login: &GcsLogin, sources: Sources) -> Result<Option<Box<dyn Login>
                 sources.login(key, signer)
             }
             Ok(key) => {
+                let token_uri = key.account.token_uri().map(str::to_owned);
                 let mut provider = google::ServiceAccountTokenCredentialProvider::new(key.account)
                     .with_scope(GCS_SCOPE);
-                if let Some(uri) = key.token_uri.filter(|it| !it.is_empty()) {
+                if let Some(uri) = token_uri.filter(|it| !it.is_empty()) {
                     provider = provider
                         .with_token_uri(uri)
                         .map_err(|error| SiteError::Refused(error.to_string()))?;
@@ -184,13 +185,11 @@ fn of_google(login: &GcsLogin, sources: Sources) -> Result<Option<Box<dyn Login>
     ))
 }
 
-/// A key file of a Google service account. reqsign reads only `account`.
+/// A key file of a Google service account. reqsign does not expose its `universe_domain`.
 #[derive(Debug, Deserialize)]
 struct ServiceAccountKey {
     #[serde(flatten)]
     account: google::ServiceAccount,
-    private_key_id: Option<String>,
-    token_uri: Option<String>,
     universe_domain: Option<String>,
 }
 
@@ -202,19 +201,18 @@ impl ProvideCredential for ServiceAccountKey {
         &self,
         context: &Context,
     ) -> reqsign_core::Result<Option<Self::Credential>> {
-        let (email, now) = (&self.account.client_email, Timestamp::now());
+        let (email, now) = (self.account.client_email(), Timestamp::now());
         let expiry = now + SELF_SIGNED_LIFETIME;
-        let header = json!({ "alg": "RS256", "typ": "JWT", "kid": self.private_key_id });
+        let header = json!({ "alg": "RS256", "typ": "JWT", "kid": self.account.private_key_id() });
         let claims = json!({ "iss": email, "sub": email, "scope": GCS_SCOPE, "iat": now.as_second(), "exp": expiry.as_second() });
         let content = [header, claims]
             .map(|it| BASE64_URL_SAFE_NO_PAD.encode(it.to_string()))
             .join(".");
         let signature = context
             .crypto_provider()?
-            .rsa_pkcs1v15_sha256_sign(self.account.private_key.as_bytes(), content.as_bytes())?;
-        Ok(Some(google::Credential::with_token(google::Token {
-            access_token: format!("{content}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature)),
-            expires_at: Some(expiry),
-        })))
+            .rsa_pkcs1v15_sha256_sign(self.account.private_key().as_bytes(), content.as_bytes())?;
+        let jwt = format!("{content}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature));
+        let token = google::Token::new(jwt, Some(expiry));
+        Ok(Some(google::Credential::with_token(token)))
     }
 }

@@ -448,7 +448,7 @@ fn known_issues_are_a_warning_that_names_the_fixed_version() {
         let warnings = scenario.judge().warnings;
         assert!(warnings[0].contains(better), "{warnings:?}");
     }
-    assert!(healthy(NEW, NEW).judge().warnings.len() == 1);
+    assert_eq!(healthy(NEW, NEW).judge().warnings.len(), 1);
     assert!(
         healthy(OLD, Version::new(3, 5, 36))
             .judge()

@@ -501,8 +501,8 @@ mod tests {
                 .into_iter()
                 .filter(|it| !matches!(it, Roll::Scale(_)))
                 .collect();
-            for pair in others.chunks_exact(2) {
-                assert_eq!(pair, [Roll::Upgrade, Roll::Rollback]);
+            for pair in others.as_chunks::<2>().0 {
+                assert_eq!(*pair, [Roll::Upgrade, Roll::Rollback]);
             }
         }
     }

@@ -72,7 +72,7 @@ fn kustomization_lists_the_installed_objects() {
     for file in kustomization["resources"].as_array().unwrap() {
         listed.extend(read_objects(&format!("deploy/{}", file.as_str().unwrap())).unwrap());
     }
-    assert!(listed == objects(None, None).unwrap());
+    assert_eq!(listed, objects(None, None).unwrap());
 }
 
 #[test]

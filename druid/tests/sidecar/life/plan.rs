@@ -1,7 +1,7 @@
 //! Generates a sequence of faults and operations from a seed, and shrinks a failing sequence.
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use test_support::etcd::Release::{self, V3_4_34, V3_5_27};
 

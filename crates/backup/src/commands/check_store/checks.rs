@@ -25,7 +25,7 @@ use druid_util::quantity::format_bytes;
 use druid_util::sha256::Sha256;
 use jiff::Timestamp;
 use rand::rngs::SmallRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use serde::Serialize;
 use tokio::sync::OnceCell;
 

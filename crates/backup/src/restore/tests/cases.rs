@@ -16,7 +16,7 @@ fn lease(id: i64, ttl: i64) -> Lease {
 fn has_all(fixture: &Fixture, history: &History) -> RestoredDatabase {
     let restored = fixture.restore().map_err(|it| it.to_string()).unwrap();
     assert_eq!(restored.revision(), history.last());
-    assert!(restored.rows(bucket::KEY) == history.rows(history.last()));
+    assert_eq!(restored.rows(bucket::KEY), history.rows(history.last()));
     restored
 }
 
@@ -90,7 +90,7 @@ fn gap_is_refused_with_the_missing_revisions() {
         .unwrap();
     assert_eq!(restored.revision(), 20);
     assert!(restored.replayed.lost.is_some());
-    assert!(restored.rows(bucket::KEY) == history.rows(20));
+    assert_eq!(restored.rows(bucket::KEY), history.rows(20));
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn truncated_or_empty_newest_delta_requires_accept_loss() {
             .restore_with(Loss::Accepted, BaseChoice::Newest)
             .unwrap();
         assert_eq!(restored.revision(), 20);
-        assert!(restored.rows(bucket::KEY) == history.rows(20));
+        assert_eq!(restored.rows(bucket::KEY), history.rows(20));
     }
 }
 

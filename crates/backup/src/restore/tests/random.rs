@@ -8,7 +8,7 @@ use druid_common::clock;
 use druid_etcd::{Keys, Kv};
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 use test_support::etcd::Release;
 use test_support::etcd_gateway;
@@ -204,7 +204,7 @@ fn check(seed: u64, release: Release, rounds: usize, starts: usize) {
             }
         }
         let reachable = states.iter().filter(|it| is_reachable(*it.0));
-        for (&target, expected) in reachable.choose_multiple(&mut random, starts) {
+        for (&target, expected) in reachable.sample(&mut random, starts) {
             assert_served(&fixture, release, target, expected);
         }
     };

@@ -97,7 +97,7 @@ async fn concurrent_writers_leave_a_complete_store() {
     again.spawn_all();
     again.await_health();
     let etcd = client(&again.nodes[0]);
-    assert!(keys(&etcd).await == expected);
+    assert_eq!(keys(&etcd).await, expected);
     assert_eq!(etcd.hash_kv(last, D).await.unwrap().hash, hash.hash);
 }
 

@@ -93,6 +93,5 @@ impl Plan {
 }
 
 pub(super) fn minute(at: Option<Timestamp>) -> String {
-    at.map(|it| it.strftime("%a %Y-%m-%d %H:%M").to_string())
-        .unwrap_or_default()
+    at.map_or_default(|it| it.strftime("%a %Y-%m-%d %H:%M").to_string())
 }

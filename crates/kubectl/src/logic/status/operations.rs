@@ -86,9 +86,7 @@ fn deletion(etcd: &Etcd) -> Option<Operation> {
         kind: "deletion",
         task: None,
         state: OperationState::Processing.word().to_owned(),
-        message: progress
-            .map(|progress| progress.message)
-            .unwrap_or_default(),
+        message: progress.map_or_default(|progress| progress.message),
         since: Some(Time::seconds(requested.0)),
     })
 }

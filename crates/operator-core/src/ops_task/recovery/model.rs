@@ -794,7 +794,7 @@ fn stuck_terminating_pod_counts_as_not_stopped() {
         let instruction = Instruction::new(TASK, Order::Hold);
         assert_eq!(
             next,
-            RecoveryStep::Instruct([(name.clone(), Some(instruction))].into())
+            RecoveryStep::Instruct([(name, Some(instruction))].into())
         );
         model.act(&next);
         model.seconds = 59;

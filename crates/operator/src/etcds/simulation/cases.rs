@@ -420,7 +420,7 @@ fn enabling_tls_survives_a_failover() {
             it.restart();
         }
         it.wait(30).await;
-        assert!(it.cluster().members.values().filter(|it| it.tls).count() == 3);
+        assert_eq!(it.cluster().members.values().filter(|it| it.tls).count(), 3);
         assert_eq!(it.operation("a")["state"], "Succeeded");
     });
 }
@@ -447,7 +447,7 @@ fn an_etcd_with_an_invalid_spec_is_still_reconciled() {
 fn unapproved_changes_wait_while_drift_is_corrected() {
     let quota = |it: &Simulation| {
         let config = it.get("configmaps", "a-config")["data"]["etcd.conf.yaml"].clone();
-        let connection = config.as_str().map(str::to_owned).unwrap_or_default();
+        let connection = config.as_str().map_or_default(str::to_owned);
         let mut lines = connection.lines().map(str::to_owned);
         lines.find(|it| it.starts_with("quota-backend-bytes"))
     };

@@ -31,7 +31,7 @@ use druid_upgrade::etcd::member_files::{ConfState, MemberFiles};
 use druid_upgrade::etcd::version::{Minor, Version, requires_downgrade_job};
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -809,7 +809,7 @@ fn etcd_of<T>(members: &[(MemberName, T)]) -> String {
     let first = members
         .first()
         .and_then(|(name, _)| name.0.rsplit_once('-'));
-    first.map(|(etcd, _)| etcd.to_owned()).unwrap_or_default()
+    first.map_or_default(|(etcd, _)| etcd.to_owned())
 }
 
 impl Members {
@@ -989,8 +989,7 @@ impl Members {
             cluster
                 .members
                 .get(pod)
-                .map(|it| it.config.clone())
-                .unwrap_or_default()
+                .map_or_default(|it| it.config.clone())
         };
         pods.iter().map(file).map(Answered::Known).collect()
     }
@@ -1051,7 +1050,7 @@ impl Members {
             .name
             .strip_prefix("Full-")
             .and_then(|it| it.split_once('-'));
-        let etcd = etcd.map(|(it, _)| it.to_owned()).unwrap_or_default();
+        let etcd = etcd.map_or_default(|(it, _)| it.to_owned());
         let work = SnapshotWork::Verified {
             revision: snapshot.revision,
             bytes: 1,

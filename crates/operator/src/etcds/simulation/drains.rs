@@ -1,7 +1,7 @@
 //! Runs each disruption of the Etcd controller beside a client that keeps evicting members.
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{Action, Event, add_gardener_conditions, search};
 

@@ -4,7 +4,7 @@
 use druid_api::names::ACKNOWLEDGE_HALT;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 
 use super::{Action, ETCDS, Event, Node, Simulation, search};

@@ -17,7 +17,7 @@ use druid_upgrade::problem::Severity;
 use jiff::SignedDuration;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde::Deserialize;
 
 use super::cluster::{Backups, Members, SIDECAR};

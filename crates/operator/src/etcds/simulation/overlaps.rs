@@ -2,7 +2,7 @@
 
 use druid_operator_core::arbiter::Activity;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{Action, Event, add_gardener_conditions, search};
 

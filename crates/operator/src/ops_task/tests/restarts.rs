@@ -106,7 +106,7 @@ mod timing {
             .await;
         let api = fixture.api::<EtcdOpsTask>();
         let disturb = async {
-            for number in 0.. {
+            for number in 0..u64::MAX {
                 let patch = json!({ "metadata": { "annotations": { "n": number.to_string() } } });
                 let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
                 api.patch("t", &params, &patch).await.unwrap();

@@ -221,8 +221,8 @@ async fn killed_leader_causes_only_a_write_gap() {
 #[ignore = "long: must run alone"]
 async fn minor_upgrade_and_rollback_are_clean() {
     let mut cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.arguments[at].push("--initial-cluster-state=existing".to_owned());
+    for arguments in &mut cluster.arguments {
+        arguments.push("--initial-cluster-state=existing".to_owned());
     }
     let load = Load::start(
         cluster.members(),

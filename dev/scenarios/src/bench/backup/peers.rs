@@ -331,10 +331,7 @@ fn rows(peer: &str, operation: &str, stores: &[Store]) -> Vec<Row> {
 
 /// Prints the rows with their ratios to the first.
 fn print_rows(rows: &[Row]) {
-    let peer = rows
-        .first()
-        .map(|it| Cost::summarize(&it.costs))
-        .unwrap_or_default();
+    let peer = rows.first().map_or_default(|it| Cost::summarize(&it.costs));
     for row in rows {
         let cost = Cost::summarize(&row.costs);
         println!(
@@ -344,9 +341,7 @@ fn print_rows(rows: &[Row]) {
             cost.took.div_duration_f64(peer.took),
             seconds(cost.cpu),
             cost.memory(),
-            median(row.until_healthy.iter().copied())
-                .map(seconds)
-                .unwrap_or_default(),
+            median(row.until_healthy.iter().copied()).map_or_default(seconds),
         );
     }
 }

@@ -35,7 +35,7 @@ const APPS: &str = "/apis/apps/v1";
 pub(super) fn start(client: &Client, clusters: &Arc<Clusters>) {
     let permits = Arc::new(Semaphore::new(2 * AT_ONCE));
     let next = ImageVector::default().images(Release::Next);
-    let next_image: Arc<str> = next.map(|it| it.etcd).unwrap_or_default().into();
+    let next_image: Arc<str> = next.map_or_default(|it| it.etcd).into();
     let tasks = (0..clusters.size.etcds).map(|etcd| {
         let (sender, changes) = mpsc::unbounded_channel();
         let controller = Controller {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use druid_etcd_format::mvcc::bucket;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use test_support::damage::{Layout, Node};

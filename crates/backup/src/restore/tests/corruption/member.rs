@@ -18,7 +18,7 @@ use druid_etcd_format::mvcc::bucket;
 use druid_etcd_format::scan::scan;
 use druid_upgrade::etcd::member::MemberId;
 use druid_upgrade::etcd::version::Minor;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use serde_json::json;
 use test_support::etcd::{Cluster, Release, free_ports, http_get};

@@ -4,7 +4,7 @@
 //! status before the pod is deleted.
 
 use jiff::Timestamp;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use serde_json::json;
 

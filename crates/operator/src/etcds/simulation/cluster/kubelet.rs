@@ -2,7 +2,7 @@
 
 use druid_etcd_format::data_dir::summary::DataSummary;
 use jiff::Timestamp;
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::{FakeCluster, NEXT, millis, version};

@@ -24,7 +24,7 @@ pub(super) struct BrokenLink {
 
 fn reported_peers(lease: &Value) -> BTreeSet<MemberId> {
     let report = probe_report(lease);
-    report.map(|(_, peers)| peers).unwrap_or_default()
+    report.map_or_default(|(_, peers)| peers)
 }
 
 impl FakeCluster {
