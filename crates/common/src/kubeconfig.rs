@@ -88,11 +88,8 @@ fn redacted_auth_message(error: &AuthError) -> Option<String> {
         let message = String::from_utf8_lossy(&out.stderr);
         let last = message.lines().map(str::trim).rfind(|it| !it.is_empty());
         let last = last.map_or_else(String::new, |it| format!(": {it}"));
-        // Report only the command name, because the arguments may contain secrets.
-        let mut words = cmd.split_whitespace();
-        let program = words.find(|it| it.starts_with('"')).unwrap_or_default();
-        let program = program.trim_matches('"');
-        return Some(format!("{program} failed with {}{last}", out.status));
+        // `cmd` is the program without its arguments, which may contain secrets.
+        return Some(format!("{cmd} failed with {}{last}", out.status));
     }
     let parsed = matches!(
         error,
