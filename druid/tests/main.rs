@@ -5,6 +5,10 @@
     clippy::unwrap_used,
     reason = "a test that cannot go on fails"
 )]
+#![allow(
+    clippy::manual_assert_eq,
+    reason = "`assert_eq!` would print whole databases and stores"
+)]
 
 mod argocd;
 mod backup_history;

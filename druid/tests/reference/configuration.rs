@@ -29,7 +29,7 @@ fn sections(text: &mut String) {
         for (name, field) in fields {
             let path = field.path.split('.');
             let schema = path.fold(&root, |parent, name| &parent["properties"][name]);
-            let default = field.default.map(code).unwrap_or_default();
+            let default = field.default.map_or_default(code);
             row(
                 text,
                 &[&code(name), field.what, &type_name(schema), &default],

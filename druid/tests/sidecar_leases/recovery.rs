@@ -142,8 +142,7 @@ fn held_member_waits_and_then_executes_its_order_once() {
     );
 
     // A restart does not repeat an order that is still in the Lease.
-    for at in 0..3 {
-        let member = &mut pods.members[at];
+    for member in &mut pods.members {
         again(member);
         assert!(has(member, "c"), "{}", member.name);
     }

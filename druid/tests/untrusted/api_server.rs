@@ -174,7 +174,7 @@ fn judge_clients(server: &Server) -> String {
     for (port, running) in ports.into_iter().zip(servers) {
         assert_clean(
             "metrics",
-            &get(port, "/metrics").map(|it| it.body).unwrap_or_default(),
+            &get(port, "/metrics").map_or_default(|it| it.body),
         );
         running.judge(|it| !it.is_empty());
     }
