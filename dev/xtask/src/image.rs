@@ -6,7 +6,7 @@
 mod archive;
 mod etcd;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -249,7 +249,7 @@ fn base(druid: &Path) -> Result<Layer, ImageError> {
     Ok(layer)
 }
 
-/// Returns the shared libraries of a binary, with their parent directories, at their original paths.
+/// Returns the shared libraries of a binary, with their parent directories.
 fn libraries(program: &Path) -> Result<Layer, ImageError> {
     let failed = |why: String| ImageError::Libraries {
         program: program.to_owned(),
@@ -268,20 +268,12 @@ fn libraries(program: &Path) -> Result<Layer, ImageError> {
     if text.contains("not a dynamic executable") {
         return Ok(Vec::new());
     }
-    let mut paths = parse_ldd(&text).map_err(failed)?;
-    // Older versions of glibc load these libraries at runtime for name resolution.
-    for path in paths.clone() {
-        let Some(directory) = path.parent().filter(|_| path.ends_with("libc.so.6")) else {
-            continue;
-        };
-        let by_name = ["libnss_dns.so.2", "libnss_files.so.2", "libresolv.so.2"];
-        let there = by_name.map(|it| directory.join(it));
-        paths.extend(there.into_iter().filter(|path| path.exists()));
-    }
+    let needed = parse_ldd(&text).map_err(failed)?;
+
     let mut layer = Layer::new();
     let mut directories = BTreeSet::new();
-    for path in &paths {
-        let name = path.strip_prefix("/").unwrap_or(path);
+    for (destination, source) in &place_libraries(needed) {
+        let name = destination.strip_prefix("/").unwrap_or(destination);
         let mut above: Vec<_> = name.ancestors().skip(1).collect();
         above.pop();
         for each in above.into_iter().rev() {
@@ -289,27 +281,51 @@ fn libraries(program: &Path) -> Result<Layer, ImageError> {
                 layer.push(directory(&each.to_string_lossy()));
             }
         }
-        layer.push(program_at(&name.to_string_lossy(), path));
+        layer.push(program_at(&name.to_string_lossy(), source));
     }
     Ok(layer)
 }
 
+/// The files on this machine, by the name under which a binary requests them. The name of the loader is a path.
+type NeededLibraries = BTreeMap<String, PathBuf>;
+
+/// Returns the files on this machine by their paths in the image.
+///
+/// An image has no `ld.so.cache`, so the loader searches only its built-in directories. The directory of libc is one of
+/// them, but that of a separately installed compiler's `libgcc_s` is not.
+fn place_libraries(mut needed: NeededLibraries) -> BTreeMap<PathBuf, PathBuf> {
+    let libc_directory = needed.get("libc.so.6").and_then(|path| path.parent());
+    let directory = libc_directory.unwrap_or(Path::new("/lib")).to_owned();
+
+    // Older versions of glibc load these libraries at runtime for name resolution.
+    for name in ["libnss_dns.so.2", "libnss_files.so.2", "libresolv.so.2"] {
+        let path = directory.join(name);
+        if path.exists() {
+            needed.entry(name.to_owned()).or_insert(path);
+        }
+    }
+
+    // `join` keeps the absolute path of the loader.
+    let place = |(name, source)| (directory.join(name), source);
+    needed.into_iter().map(place).collect()
+}
+
 /// Parses the output of `ldd`: `NAME => PATH (ADDRESS)`, or `PATH (ADDRESS)` for the loader.
-fn parse_ldd(text: &str) -> Result<BTreeSet<PathBuf>, String> {
-    let mut paths = BTreeSet::new();
+fn parse_ldd(text: &str) -> Result<NeededLibraries, String> {
+    let mut needed = NeededLibraries::new();
     for line in text.lines().map(str::trim) {
-        let path = line.split(" => ").last().unwrap_or(line);
-        let path = path.split(" (").next().unwrap_or(path);
+        let entry = line.split(" (").next().unwrap_or(line);
+        let (name, path) = entry.split_once(" => ").unwrap_or((entry, entry));
         if path.starts_with('/') {
-            paths.insert(PathBuf::from(path));
+            needed.insert(name.to_owned(), PathBuf::from(path));
         } else if path.contains("not found") {
             return Err(line.to_owned());
         }
     }
-    if paths.is_empty() {
+    if needed.is_empty() {
         return Err(text.trim().to_owned());
     }
-    Ok(paths)
+    Ok(needed)
 }
 
 #[cfg(test)]

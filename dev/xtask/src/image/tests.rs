@@ -17,11 +17,31 @@ const PROGRAM: &str = "/bin/ls";
 fn libraries_are_parsed_from_ldd_output() {
     let text =
         "\tlinux-vdso.so.1 (0x1)\n\tlibc.so.6 => /lib/x/libc.so.6 (0x2)\n\t/lib64/ld.so (0x3)\n";
-    let expected = ["/lib/x/libc.so.6", "/lib64/ld.so"].map(PathBuf::from);
-    assert_eq!(parse_ldd(text).unwrap(), BTreeSet::from(expected));
+    let expected = [
+        ("libc.so.6", "/lib/x/libc.so.6"),
+        ("/lib64/ld.so", "/lib64/ld.so"),
+    ];
+    let expected = expected.map(|(name, path)| (name.to_owned(), PathBuf::from(path)));
+    assert_eq!(parse_ldd(text).unwrap(), BTreeMap::from(expected));
     let missing = "\tliba.so => not found\n\t/lib64/ld.so (0x3)\n";
     assert_eq!(parse_ldd(missing).unwrap_err(), "liba.so => not found");
     assert_eq!(parse_ldd("nothing\n").unwrap_err(), "nothing");
+}
+
+#[test]
+fn libraries_are_placed_where_the_loader_finds_them_without_a_cache() {
+    let text = "\tlibgcc_s.so.1 => /opt/compiler/lib/libgcc_s.so.1 (0x1)\n\
+                \tlibc.so.6 => /lib/x/libc.so.6 (0x2)\n\
+                \t/lib64/ld.so => /usr/lib64/ld.so (0x3)\n";
+    let expected = [
+        ("/lib/x/libgcc_s.so.1", "/opt/compiler/lib/libgcc_s.so.1"),
+        ("/lib/x/libc.so.6", "/lib/x/libc.so.6"),
+        ("/lib64/ld.so", "/usr/lib64/ld.so"),
+    ];
+    let expected = expected.map(|(destination, source)| (destination.into(), source.into()));
+
+    let placed = place_libraries(parse_ldd(text).unwrap());
+    assert_eq!(placed, BTreeMap::from(expected));
 }
 
 #[test]
