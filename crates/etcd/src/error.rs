@@ -14,6 +14,8 @@ use crate::relayed_text::{self, REJECTED_CLIENT, UNTRUSTED_SERVER};
 const LEARNER: &str = "rpc not supported for learner";
 const HANDSHAKE_EOF: &str = "tls handshake eof";
 const HANDSHAKE_TIMEOUT: &str = "TLS handshake timeout";
+/// hyper's message if an HTTP/1 server sends data before the request. hyper has no predicate for this error.
+const UNEXPECTED_MESSAGE: &str = "received unexpected message from connection";
 /// etcd opens its client port at its start, but responds only once it has joined a quorum.
 const NOT_SERVING: &str = "the port is open, but etcd does not respond; a starting member first waits for its peers, so \
     check DNS and the peer port";
@@ -280,6 +282,10 @@ pub(super) fn of_transport(error: &(dyn StdError + 'static)) -> Kind {
     if last.contains(HANDSHAKE_TIMEOUT) {
         return Kind::Unreachable(NOT_SERVING.to_owned());
     }
+    // A gRPC server sends its HTTP/2 settings at once, so they can arrive before hyper has written an HTTP/1 request.
+    if last.contains(UNEXPECTED_MESSAGE) {
+        return Kind::BadAnswer(last);
+    }
     let never_sent = chain.iter().any(|cause| {
         let connecting = cause.is::<tonic::ConnectError>();
         let refused = cause.downcast_ref::<io::Error>().is_some_and(|io| {
@@ -365,6 +371,10 @@ fn refused_certificate(alert: &str) -> TlsFailure {
 
 #[cfg(test)]
 mod tests {
+    use hyper::client::conn::http1;
+    use hyper_util::rt::TokioIo;
+    use tokio::io::AsyncWriteExt as _;
+
     use super::*;
 
     /// Returns the failure of a write to a server that resets the stream.
@@ -391,6 +401,20 @@ mod tests {
 
         let failed = write_reset_with(h2::Reason::INTERNAL_ERROR).await;
         assert!(matches!(failed, Kind::Unavailable(_)), "{failed:?}");
+    }
+
+    #[tokio::test]
+    async fn http2_settings_that_precede_an_http1_request_are_a_bad_answer() {
+        const EMPTY_SETTINGS_FRAME: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+        let (client, mut server) = tokio::io::duplex(1024);
+        server.write_all(&EMPTY_SETTINGS_FRAME).await.unwrap();
+
+        let (mut sender, connection) = http1::handshake(TokioIo::new(client)).await.unwrap();
+        let response = sender.send_request(http::Request::new(String::new()));
+        let (response, _) = tokio::join!(response, connection);
+
+        let kind = of_transport(&response.unwrap_err());
+        assert!(matches!(kind, Kind::BadAnswer(_)), "{kind:?}");
     }
 
     #[test]
