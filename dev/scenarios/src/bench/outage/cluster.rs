@@ -106,7 +106,8 @@ impl<'a> Cluster<'a> {
         self.kubectl(&["annotate", "etcd", ETCD, "--overwrite", unprotected])?;
 
         let mut pods = self.setup.kubectl()?;
-        pods.args(["delete", "pod", "--grace-period=1"]);
+        // kubectl can miss the deletion of a pod that the StatefulSet recreates at once, and then waits forever.
+        pods.args(["delete", "pod", "--grace-period=1", "--wait=false"]);
         for ordinal in ordinals {
             let claim = format!("{ETCD}-{ETCD}-{ordinal}");
             self.kubectl(&["delete", "pvc", &claim, "--wait=false"])?;
