@@ -53,6 +53,14 @@ pub(crate) enum InitError {
         source: etcd::Error,
         down: Vec<String>,
     },
+    #[error(
+        "cannot join the cluster yet ({source}): members join one at a time, and {learner} is still a learner; wait \
+         for it, or, if it is lost, run kubectl druid replace for it"
+    )]
+    JoinQueued {
+        source: etcd::Error,
+        learner: String,
+    },
     #[error("cannot join because the cluster does not respond; the join will be retried")]
     NoClusterToJoin,
 }

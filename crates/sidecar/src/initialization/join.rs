@@ -103,22 +103,21 @@ impl Initializer {
         }
     }
 
-    /// Adds the members that are down to a refusal, because etcd does not name them.
+    /// Adds the members that cause a refusal, because etcd does not name them.
     async fn explain_failed_join(&self, source: etcd::Error, members: &[Listed]) -> InitError {
+        if !matches!(source.kind, Kind::Refused(_)) {
+            return InitError::Join(source);
+        }
+
+        // A learner does not respond while it loads the database, which does not mean that it is down.
         let mut down = Vec::new();
-        if let Kind::Refused(_) = source.kind {
-            for member in members {
-                if has_started(member) && self.connect_to(member).await.is_none() {
-                    down.push(member.name.to_string());
-                }
+        for voter in members.iter().filter(|it| has_started(it) && !it.learner) {
+            if self.connect_to(voter).await.is_none() {
+                down.push(voter.name.to_string());
             }
         }
 
-        if down.is_empty() {
-            InitError::Join(source)
-        } else {
-            InitError::JoinBlocked { source, down }
-        }
+        explain_refusal(source, down, members)
     }
 
     /// Promotes this member from a learner to a voting member.
@@ -222,6 +221,21 @@ impl Initializer {
     }
 }
 
+/// A voter that is `down` takes precedence over a learner, because waiting does not resolve it.
+fn explain_refusal(source: etcd::Error, down: Vec<String>, members: &[Listed]) -> InitError {
+    if !down.is_empty() {
+        return InitError::JoinBlocked { source, down };
+    }
+
+    match members.iter().find(|it| has_started(it) && it.learner) {
+        Some(learner) => InitError::JoinQueued {
+            source,
+            learner: learner.name.to_string(),
+        },
+        None => InitError::Join(source),
+    }
+}
+
 /// A reverted scale-out or the end of a move may have excluded this member since the start decision. A required Lease
 /// that is unreadable could hide either.
 fn may_still_join(lease: &MemberLease) -> bool {
@@ -243,4 +257,37 @@ fn is_this_member(member: &Listed, config: &MemberConfig) -> bool {
 /// etcd lists an added member without a name until its first start.
 fn has_started(member: &Listed) -> bool {
     !member.name.0.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use druid_upgrade::etcd::member::MemberName;
+
+    use super::*;
+
+    fn message(down: &[&str]) -> String {
+        let refusal = etcd::Error {
+            call: "MemberAdd",
+            endpoint: "http://127.0.0.1:2379".parse().unwrap(),
+            kind: Kind::Refused("too many learner members in cluster".to_owned()),
+        };
+        let learner = Listed {
+            id: MemberId::from_hex("1").unwrap(),
+            name: MemberName("main-1".into()),
+            peer_urls: Vec::new(),
+            learner: true,
+            client_urls: Vec::new(),
+        };
+        let down = down.iter().map(|it| (*it).to_owned()).collect();
+        explain_refusal(refusal, down, &[learner]).to_string()
+    }
+
+    #[test]
+    fn refused_join_names_a_learner_unless_a_voter_is_down() {
+        let queued = message(&[]);
+        assert!(queued.contains("main-1 is still a learner"), "{queued}");
+
+        let blocked = message(&["main-3"]);
+        assert!(blocked.contains("no response from main-3"), "{blocked}");
+    }
 }
