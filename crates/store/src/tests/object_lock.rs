@@ -24,8 +24,8 @@ async fn locked_object_is_read_in_its_original_version() {
     let store = s3(&server, "p").store;
     put(&*store, OLD, 1).await;
     put(&*store, NEW, 2).await;
-    let until = clock::now().round(Unit::Second).unwrap() + SignedDuration::from_hours(24);
-    // This server applies the bucket's retention rule but does not report it per object.
+    // The bucket's rule locks each object for a day, and the server refuses a shorter retention.
+    let until = clock::now().round(Unit::Second).unwrap() + SignedDuration::from_hours(48);
     for key in [OLD, NEW] {
         server.ask("PUT", key, "retention=", &[], &retention(until));
         let found = store.head(key).await.unwrap().unwrap();
