@@ -28,9 +28,12 @@ pub const MAX_UPLOAD_DURATION: SignedDuration = SignedDuration::from_hours(24);
 /// Swift can list a snapshot before its parts.
 const MAX_LISTING_LAG: SignedDuration = SignedDuration::from_mins(10);
 
-/// Returns some deltas of the newest chain that have no parts in the listing. Each is an ordinary object or has lost all its
-/// parts, and only a read shows which. The selection changes over time, so that repeated calls cover the chain.
-pub fn sample_without_parts(listing: &Listing, parts: Parts, now: Timestamp) -> Vec<&Object> {
+/// Returns some deltas of the newest chain that [`missing_parts`] cannot check, so that only a read shows a loss. The selection
+/// changes over time, so that repeated calls cover the chain.
+///
+/// A delta without parts in the listing is an ordinary object, or has lost all of them. Ceph does not report the size of a delta
+/// that has lost its first part.
+pub fn sample_unchecked(listing: &Listing, parts: Parts, now: Timestamp) -> Vec<&Object> {
     const SAMPLE_SIZE: usize = 8;
 
     if parts == Parts::Copied {
@@ -38,7 +41,7 @@ pub fn sample_without_parts(listing: &Listing, parts: Parts, now: Timestamp) -> 
     }
     let with_parts: BTreeSet<&Name> = listing.parts().iter().map(|part| &part.key.name).collect();
     let mut deltas: Vec<&Object> = listing.tail().1.iter().collect();
-    deltas.retain(|delta| !with_parts.contains(&delta.key.name));
+    deltas.retain(|delta| delta.bytes.is_none() || !with_parts.contains(&delta.key.name));
 
     // Audits have a fixed period, so whole seconds could select the same deltas every time.
     let offset = usize::try_from(now.subsec_microsecond()).unwrap_or_default();
@@ -186,13 +189,26 @@ mod tests {
         let mut sampled = BTreeSet::new();
         for microsecond in [0, 8, 16] {
             let now = Timestamp::from_microsecond(microsecond).unwrap();
-            assert!(sample_without_parts(&listing, Parts::Copied, now).is_empty());
+            assert!(sample_unchecked(&listing, Parts::Copied, now).is_empty());
 
-            let sample = sample_without_parts(&listing, Parts::Content, now);
+            let sample = sample_unchecked(&listing, Parts::Content, now);
             assert_eq!(sample.len(), 8);
             sampled.extend(sample.iter().map(|delta| delta.key.to_string()));
         }
 
         assert_eq!(sampled, (11..30).map(delta).collect());
+    }
+
+    #[test]
+    fn delta_of_unknown_size_is_sampled_although_it_has_parts() {
+        let delta = "p/v2/Incr-00000010-00000010-1700000010.gz";
+        let second_part = format!("{delta}/0000000002");
+        let objects = [(FULL, Some(10)), (delta, None), (&second_part, Some(10))];
+        let listing = Listing::read(&Prefix::parse("p").unwrap(), objects);
+
+        let sample = sample_unchecked(&listing, Parts::Content, Timestamp::UNIX_EPOCH);
+
+        assert_eq!(sample.len(), 1);
+        assert_eq!(sample[0].key.to_string(), delta);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use druid_backup_core::auth::AuthState;
 use druid_backup_core::history::{Fingerprint, History};
-use druid_backup_core::leftovers::{Parts, missing_parts, sample_without_parts};
+use druid_backup_core::leftovers::{Parts, missing_parts, sample_unchecked};
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::names::Key;
 use druid_backup_core::origin::Origin;
@@ -306,7 +306,7 @@ impl Surveyor {
         if let Some(key) = missing_parts(listing, self.parts, now) {
             return Some(format!("segments of {key} are missing"));
         }
-        for delta in sample_without_parts(listing, self.parts, now) {
+        for delta in sample_unchecked(listing, self.parts, now) {
             let last = delta.bytes.unwrap_or_default().saturating_sub(1);
             if let Err(error) = self
                 .location
