@@ -119,8 +119,12 @@ fn restored(restore: &RestoreResult, result: &TaskResult) -> Lines {
     let line = |(name, it): (_, Option<String>)| {
         Line::new(format_args!("{name:<22}{}", it.as_deref().unwrap_or("-")))
     };
-    let warning = restore.warning.clone().map(|it| ("warning", Some(it)));
-    all.into_iter().chain(warning).map(line).collect()
+    let warnings = [
+        ("warning", restore.warning.clone()),
+        ("possibly lost", result.possible_loss.clone()),
+    ];
+    let warnings = warnings.into_iter().filter(|(_, text)| text.is_some());
+    all.into_iter().chain(warnings).map(line).collect()
 }
 
 /// A restore to the end of another timeline, such as an undo, drops the writes of the timeline that it leaves.
@@ -149,6 +153,20 @@ fn defragmented(members: &[TaskMember]) -> Lines {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn restore_prints_a_possible_loss_only_if_there_is_one() {
+        let printed = |possible_loss: Option<&str>| {
+            let result = TaskResult {
+                possible_loss: possible_loss.map(str::to_owned),
+                ..TaskResult::default()
+            };
+            restored(&RestoreResult::default(), &result).to_string()
+        };
+
+        assert!(printed(Some("writes")).contains("possibly lost         writes"));
+        assert!(!printed(None).contains("possibly lost"));
+    }
 
     #[test]
     fn undo_names_the_abandoned_timeline() {

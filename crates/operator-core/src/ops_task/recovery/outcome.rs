@@ -48,31 +48,32 @@ pub(super) fn seed_result(
         result.backup_version = None;
     }
 
-    // A restore task discards writes on purpose, so it reports how to undo it instead of a loss.
-    if let Some(restore) = &mut result.restore {
-        record_seed_outcome(restore, bump);
-        return result;
-    }
-
-    let revision = recovered_data_revision(&result, serving_revision);
-    let higher_backup = result.backup_revision.filter(|tested| *tested > revision);
-    let loss = if with_backup {
-        loss_with_backup(seed.name, revision, higher_backup, backup_time)
-    } else {
-        loss_with_member(seed.name, revision, higher_backup)
-    };
-
     let unused = seed
         .resources
         .instruction_of(cluster.task)
         .and_then(|instruction| instruction.unused.clone())
         .unwrap_or_default();
-    result.possible_loss = Some(if unused.copies.is_empty() {
-        loss
+
+    let mut losses = Vec::new();
+    if let Some(restore) = &mut result.restore {
+        // A restore task discards writes on purpose, so it reports how to undo that instead of a loss.
+        record_seed_outcome(restore, bump);
     } else {
+        let revision = recovered_data_revision(&result, serving_revision);
+        let higher_backup = result.backup_revision.filter(|tested| *tested > revision);
+        losses.push(if with_backup {
+            loss_with_backup(seed.name, revision, higher_backup, backup_time)
+        } else {
+            loss_with_member(seed.name, revision, higher_backup)
+        });
+    }
+    if !unused.copies.is_empty() {
         let copies = unused.copies.join(", ");
-        format!("{loss}; and writes that only these unused copies have: {copies}")
-    });
+        losses.push(format!(
+            "writes that only these unused copies have: {copies}"
+        ));
+    }
+    result.possible_loss = (!losses.is_empty()).then(|| losses.join("; and "));
 
     // The seed's instruction is removed next. From then on, this list protects the PVCs of the skipped members.
     let skipped: Vec<_> = unused.skipped.into_iter().map(|name| name.0).collect();
@@ -141,12 +142,15 @@ pub fn recovery_summary(result: &TaskResult) -> String {
     };
 
     if let Some(restore) = &result.restore {
-        return match &restore.undo {
-            Some(undo) => format!("Restored {restore}; {bump}; to undo: {undo}"),
-            None => format!(
-                "Restored {restore}; {bump}; the backups have no earlier state to undo it with"
-            ),
-        };
+        let mut clauses = vec![format!("Restored {restore}"), bump];
+        if let Some(loss) = &result.possible_loss {
+            clauses.push(format!("possibly lost: {loss}"));
+        }
+        clauses.push(match &restore.undo {
+            Some(undo) => format!("to undo: {undo}"),
+            None => "the backups have no earlier state to undo it with".to_owned(),
+        });
+        return clauses.join("; ");
     }
 
     let seed = result.recovered_from.as_deref().unwrap_or_default();

@@ -18,7 +18,7 @@ use druid_sidecar_core::recovery::{Instruction, Order, SeedOutcome, SeedPlan};
 use druid_util::lines::excerpt;
 
 use super::admission::require_remountable_volumes;
-use super::source::{revision_bump_plan, select_restore_seed};
+use super::source::{revision_bump_plan, select_restore_seed, unused_by_restore};
 use super::{
     Backup, Decision, MIN_TEST_RESTORES, MemberResources, Recovery, RecoveryBlocker,
     RecoveryCluster, RecoveryInputs, RecoveryStep,
@@ -189,6 +189,7 @@ impl Recovery {
 
         let instruction = Instruction {
             plan: Some(plan),
+            unused: unused_by_restore(cluster, &member).map(Box::new),
             ..Instruction::new(cluster.task, Order::Rewind)
         };
         Ok(RecoveryStep::instruct(member, instruction))

@@ -21,6 +21,7 @@ use super::{
     comma_separated,
 };
 use survivors::{Survivor, all_survivors, best_survivor};
+pub(super) use unused::unused_by_restore;
 use unused::unused_copies;
 
 /// The member that starts the new cluster, and how it does so.
@@ -86,7 +87,7 @@ pub(super) fn select_seed(
 }
 
 /// Selects the seed of a restore task. The seed backs up its own data for an undo, so it must have every acknowledged
-/// write. Any broken disk blocks the task.
+/// write. Any broken disk blocks the task. Corrupt data does not, because a restore is its repair; see [`unused_by_restore`].
 pub(super) fn select_restore_seed(
     cluster: &RecoveryCluster<'_>,
 ) -> Result<MemberName, RecoveryBlocker> {

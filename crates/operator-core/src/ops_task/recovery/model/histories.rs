@@ -80,6 +80,31 @@ fn end_of_the_own_timeline_includes_the_writes_after_admission() {
 }
 
 #[test]
+fn restore_names_corrupt_volumes_only_if_they_may_have_acknowledged_writes() {
+    let intact = || data(2, 9, 90);
+    let corrupt = || MemberData::Broken {
+        why: "corrupt page".to_owned(),
+    };
+    let both = "the volume of m-1 (corrupt page), the volume of m-2 (corrupt page)";
+    let only_last = "the volume of m-2 (corrupt page)";
+
+    for (holds, volumes) in [
+        ([intact(), intact(), corrupt()], None),
+        ([intact(), corrupt(), corrupt()], Some(both)),
+        ([intact(), MemberData::Nothing, corrupt()], Some(only_last)),
+        ([corrupt(), corrupt(), corrupt()], Some(both)),
+    ] {
+        let mut model = serving(&holds);
+        model.run(&restore(json!({"revision": 50})).unwrap(), 0);
+
+        let loss = volumes.map(|it| format!("writes that only these unused copies have: {it}"));
+        assert_eq!(model.result.possible_loss, loss, "{holds:?}");
+        let is_summarized = recovery_summary(&model.result).contains("possibly lost");
+        assert_eq!(is_summarized, loss.is_some(), "{holds:?}");
+    }
+}
+
+#[test]
 fn members_without_data_are_restored_without_an_undo() {
     let mut model = serving(&[MemberData::Nothing, MemberData::Nothing]);
     model.cluster.clear();

@@ -7,11 +7,12 @@ use std::fmt;
 
 use druid_sidecar_core::recovery::{MemberData, UnusedCopies};
 use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::quorum::is_majority;
 
 use super::survivors::Survivor;
 use super::{DataSource, predates, require_working_disks};
 use crate::ops_task::recovery::{
-    Backup, MemberResources, RecoveryBlocker, RecoveryInputs, comma_separated,
+    Backup, MemberResources, RecoveryBlocker, RecoveryCluster, RecoveryInputs, comma_separated,
 };
 
 /// Why a volume that may have other writes is not the source.
@@ -62,7 +63,7 @@ pub(super) fn unused_copies(
             if reason.requires_consent() && !allow_data_loss {
                 require_working_disks(cluster, [name])?;
             }
-            copies.push(format!("the volume of {name} ({reason})"));
+            copies.push(reason.describe(name));
             skipped.push(name.clone());
         }
     }
@@ -79,6 +80,35 @@ pub(super) fn unused_copies(
     }
 
     Ok(UnusedCopies { skipped, copies })
+}
+
+/// Lists the corrupt volumes that may have acknowledged writes which the `seed` of a restore task lacks.
+///
+/// Every acknowledged write has reached a majority, and the seed has the most recent raft log of the members with intact data.
+/// The seed can therefore lack a write only if the members without intact data are a majority.
+pub(in crate::ops_task::recovery) fn unused_by_restore(
+    cluster: &RecoveryCluster<'_>,
+    seed: &MemberName,
+) -> Option<UnusedCopies> {
+    let mut members_without_intact_data = 0;
+    let mut unused = UnusedCopies::default();
+
+    for (name, member) in cluster.resources {
+        match member.reported_data(cluster.task) {
+            Some(MemberData::Data { .. }) => continue,
+            Some(MemberData::Broken { why }) if name != seed => {
+                let reason = UnusedVolume::Ineligible { why };
+                unused.copies.push(reason.describe(name));
+                unused.skipped.push(name.clone());
+            }
+            // A corrupt seed stores its own last writes, and reports if that fails.
+            Some(MemberData::Broken { .. } | MemberData::Nothing) | None => {}
+        }
+        members_without_intact_data += 1;
+    }
+
+    let may_lack_writes = is_majority(members_without_intact_data, cluster.resources.len());
+    (may_lack_writes && !unused.copies.is_empty()).then_some(unused)
 }
 
 impl Selection<'_> {
@@ -164,6 +194,10 @@ impl Selection<'_> {
 }
 
 impl UnusedVolume<'_> {
+    fn describe(self, member: &MemberName) -> String {
+        format!("the volume of {member} ({self})")
+    }
+
     /// The user must agree to skip a volume that might have been the source if its node and its disk had worked.
     fn requires_consent(self) -> bool {
         match self {
