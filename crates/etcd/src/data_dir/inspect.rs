@@ -411,7 +411,8 @@ impl DataDir {
     /// Returns the position of the raft snapshot that etcd would start from.
     ///
     /// From 3.7 on, etcd takes it from the WAL alone, and 3.8 writes no `.snap` files. Earlier versions also need the
-    /// file, and fail without it once the earlier WAL segments are purged. An unknown version gets that stricter rule.
+    /// file, and fail without it once the earlier WAL segments are purged. The version is unknown only without a database
+    /// and under etcd-wrapper, which runs such an earlier version.
     fn start(
         &self,
         snaps: &[String],
