@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use druid_common::text;
 use druid_util::text::{boolean, is_leftover, place_in_json};
-use ini::Ini;
+pub use ini_file::IniError;
 pub use secret_manifest::ManifestError;
 use thiserror::Error;
 
@@ -132,11 +132,11 @@ pub enum CredentialError {
         path: PathBuf,
         why: ManifestError,
     },
-    #[error("{variable}: {} is not a file of NAME=VALUE lines: invalid syntax at line {line}", path.display())]
+    #[error("{variable}: {} is not a usable file of NAME=VALUE lines: {why}", path.display())]
     NotIni {
         variable: String,
         path: PathBuf,
-        line: usize,
+        why: IniError,
     },
     #[error("{variable}: {} is missing the required field {field:?}", path.display())]
     Missing {
@@ -203,9 +203,13 @@ impl Fields {
 
     fn at(variable: String, path: PathBuf) -> Result<Self, CredentialError> {
         if path.is_dir() {
-            return Self::directory(variable, path);
+            Self::directory(variable, path)
+        } else {
+            Self::one_file(variable, path)
         }
+    }
 
+    fn one_file(variable: String, path: PathBuf) -> Result<Self, CredentialError> {
         let text = slurp(&variable, &path)?;
         match FileFormat::of(&text) {
             FileFormat::Manifest => Self::manifest(variable, path, &text),
@@ -231,28 +235,19 @@ impl Fields {
     }
 
     fn ini(variable: String, path: PathBuf, text: &str) -> Result<Self, CredentialError> {
-        let lines = match Ini::load_from_str_noescape(text) {
-            Ok(lines) => lines,
-            // The parser's message may quote a secret.
-            Err(error) => {
-                let line = error.line;
-                return Err(CredentialError::NotIni {
-                    variable,
-                    path,
-                    line,
-                });
-            }
-        };
-
-        let section = lines.section(Some("default"));
-        let section = section.unwrap_or(lines.general_section());
-        let own = |(name, value): (&str, &str)| (name.to_owned(), Ok(value.to_owned()));
-        Ok(Self {
-            variable,
-            path,
-            in_one_file: true,
-            values: section.iter().map(own).collect(),
-        })
+        match ini_file::fields(text) {
+            Ok(values) => Ok(Self {
+                variable,
+                path,
+                in_one_file: true,
+                values,
+            }),
+            Err(why) => Err(CredentialError::NotIni {
+                variable,
+                path,
+                why,
+            }),
+        }
     }
 
     fn json(variable: String, path: PathBuf, text: &str) -> Result<Self, CredentialError> {
@@ -303,8 +298,7 @@ impl Fields {
             .iter()
             .find(|it| it.extension() == Some("json".as_ref()))
         {
-            let text = slurp(&variable, json)?;
-            return Self::json(variable, json.clone(), &text);
+            return Self::one_file(variable, json.clone());
         }
         let mut values = BTreeMap::new();
         for file in files {
@@ -440,6 +434,7 @@ fn slurp(variable: &str, path: &Path) -> Result<String, CredentialError> {
 
 mod accounts;
 mod endpoint;
+mod ini_file;
 mod oss_account;
 mod sdk_defaults;
 mod secret_manifest;

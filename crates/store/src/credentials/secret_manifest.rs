@@ -49,7 +49,19 @@ const MANIFEST_KEYS: [&str; 5] = ["apiVersion", "metadata", "items", "data", "st
 /// Returns whether a text has the keys of a Kubernetes object. It does not parse the text, so that a manifest with a
 /// syntax error is recognized too.
 pub(super) fn is_manifest(text: &str) -> bool {
-    has_key(text, "kind") && MANIFEST_KEYS.iter().any(|key| has_key(text, key))
+    let has_kind = has_key(text, "kind");
+
+    // kubectl prints `kind` after `data`, so truncated YAML can lack it.
+    MANIFEST_KEYS
+        .iter()
+        .any(|key| has_unquoted_key(text, key) || has_kind && has_key(text, key))
+}
+
+/// JSON quotes its keys, and no provider's `NAME=VALUE` lines use the keys of a manifest.
+fn has_unquoted_key(text: &str, wanted: &str) -> bool {
+    text.lines()
+        .filter_map(|line| line.split_once(':'))
+        .any(|(key, _)| key.trim() == wanted)
 }
 
 fn has_key(text: &str, wanted: &str) -> bool {

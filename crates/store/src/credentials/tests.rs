@@ -113,6 +113,8 @@ fn provider_cli_names_and_formats_are_accepted() {
         r#"{"region":"eu-west-1","accessKeyID":"id","secretAccessKey":"secret"}"#,
         "[default]\r\naws_access_key_id = id\r\naws_secret_access_key = secret\r\nregion = eu-west-1\r\n",
         "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=\"secret\"\nAWS_REGION=eu-west-1\n",
+        "export AWS_ACCESS_KEY_ID=id # prod\nexport AWS_SECRET_ACCESS_KEY='secret' # old\nAWS_REGION=eu-west-1\n",
+        "[default]\naccessKeyID=old\nregion=eu-west-1\n[other]\nregion=us\n[default]\naccessKeyID=id\nsecretAccessKey=secret",
     ] {
         let directory = directory(&[("credentials", file)]);
         let named = read(&directory.path().join("credentials"));
@@ -710,6 +712,31 @@ fn only_secret_of_a_list_or_of_several_documents_is_decoded() {
 }
 
 #[test]
+fn manifest_in_a_directory_is_decoded() {
+    let json = r#"{"kind": "Secret", "data": {"region": "ZXU=", "accessKeyID": "aWQ=", "secretAccessKey": "c2VjcmV0"}}"#;
+    let dir = directory(&[("secret.json", json)]);
+
+    let account = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main);
+
+    assert_eq!(account, s3_from_file(SECRET));
+}
+
+#[test]
+fn comment_character_is_part_of_a_value_unless_it_follows_an_unquoted_space() {
+    let region = |value: &str| {
+        let text = format!("region={value}\naccessKeyID=id\nsecretAccessKey=secret\n");
+        let dir = directory(&[("file", &text)]);
+        let fields = Fields::at(AWS.to_owned(), dir.path().join("file")).unwrap();
+        fields.need("region").unwrap()
+    };
+
+    assert_eq!(
+        ["a#b;c", "'a #b'", "a #b"].map(region),
+        ["a#b;c", "a #b", "a"]
+    );
+}
+
+#[test]
 fn json_credentials_may_have_an_ignored_key_named_kind() {
     let text =
         r#"{"kind": "backup", "region": "eu", "accessKeyID": "id", "secretAccessKey": "secret"}"#;
@@ -735,6 +762,20 @@ fn unusable_file_is_refused_in_its_own_format() {
         (
             "region=eu\n[default\nsecretAccessKey=c2VjcmV0".to_owned(),
             "NAME=VALUE lines",
+        ),
+        (SECRET.replace("kind: Secret\n", ""), "it has no Secret"),
+        (SECRET.replace("kind:", "kind"), "manifest: line"),
+        (
+            "region=eu\nstray\nsecretAccessKey=c2VjcmV0".to_owned(),
+            "NAME=VALUE lines: invalid syntax at line 2",
+        ),
+        (
+            "\"region\": \"eu\",\n\"secretAccessKey\": \"c2VjcmV0=\"".to_owned(),
+            "NAME=VALUE lines: invalid syntax at line 1",
+        ),
+        (
+            "[prod]\nregion=eu\nsecretAccessKey=c2VjcmV0".to_owned(),
+            "it has no [default] section",
         ),
     ] {
         let message = s3_from_file(&text).unwrap_err().to_string();
