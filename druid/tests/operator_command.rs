@@ -722,7 +722,9 @@ mod timing {
         assert!(operator.is("ok: standby") < Duration::from_secs(2));
         assert_eq!(holder(&cluster, "lost"), "thief");
         let log = operator.log();
-        let lost = log.iter().position(|it| it["error"].is_string()).unwrap();
+        // A watch of a new CRD can log an error of its own before that.
+        let restarts = |it: &Value| it["message"] == "restarting the operator";
+        let lost = log.iter().position(restarts).unwrap();
         let why = log[lost]["error"].as_str().unwrap();
         assert!(why.contains("druid-leader-election was lost"), "{why}");
         let starts = |it: &Value| it["message"] == "operator starting";
