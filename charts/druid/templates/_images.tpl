@@ -46,6 +46,20 @@ The operator never starts etcd, but scanners report the binary, so it shares the
 {{- end }}
 
 {{/*
+Refuses a misspelled entry for an etcd version. The operator would not use it, and it would count as a replacement of the
+release's images.
+*/}}
+{{- define "druid.checkVersionEntries" -}}
+{{- range (.Values.imageVectorOverwrite | default dict).images -}}
+{{- $name := toString .name -}}
+{{- $hasVersion := regexMatch "^etcd.*3\\.[0-9]" $name -}}
+{{- if and $hasVersion (not (regexMatch "^etcd-wrapper-3\\.([5-9]|[1-9][0-9])\\.(0|[1-9][0-9]*)$" $name)) -}}
+{{- fail (printf "imageVectorOverwrite: the operator does not use the entry %q; to add a version of etcd 3.5 or later, use a name such as etcd-wrapper-3.5.35, and for etcd 3.4, replace the entry etcd-wrapper" $name) -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/*
 The repository of the members' images, or nothing if the chart selects none.
 
 A release's images are not the default for values that select their own images. They would replace the sidecar at the

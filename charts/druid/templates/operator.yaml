@@ -1,4 +1,5 @@
 {{- include "druid.check" . -}}
+{{- include "druid.checkVersionEntries" . -}}
 {{- include "druid.checkImages" . -}}
 {{- $imageVector := include "druid.imageVector" . -}}
 apiVersion: apps/v1

@@ -615,6 +615,21 @@ fn documented_values_add_a_patch_version_and_keep_the_other_images() {
 }
 
 #[test]
+fn misspelled_entry_for_a_version_is_refused_by_name() {
+    for name in [
+        "etcd-3.5.35",
+        "etcd-wrapper-v3.5.35",
+        "etcd-wrapper-3.5",
+        "etcd-wrapper-3.4.45",
+    ] {
+        let error = refusal(&format!("imageVectorOverwrite.images[0].name={name}"));
+
+        let expected = format!("does not use the entry \"{name}\"");
+        assert!(error.contains(&expected), "{error}");
+    }
+}
+
+#[test]
 fn listed_version_adds_one_entry_and_keeps_those_of_the_feature_gate() {
     let file = "files/etcd-versions.txt";
     let list = std::fs::read_to_string(testbed::root().join(deploy::CHART).join(file)).unwrap();
