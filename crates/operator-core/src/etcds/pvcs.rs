@@ -1,6 +1,6 @@
 //! Decisions about PVCs: which ones block pods, their warnings, and volume expansion.
 //!
-//! Of these decisions, only [`LeftoverClaim::Unused`] leads to the deletion of a PVC, and no member has ever used that PVC.
+//! Of these decisions, only [`LeftoverPvc::Unused`] leads to the deletion of a PVC, and no member has ever used that PVC.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

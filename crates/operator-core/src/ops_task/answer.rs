@@ -242,7 +242,7 @@ pub fn restore_check<T: DeserializeOwned>(status: u16, body: &[u8]) -> Result<T,
     }
 }
 
-/// Parses the response to a request for [`SnapshotRequest::path`].
+/// Parses the response to a [`SnapshotRequest`].
 pub fn parse_snapshot_response(
     request: SnapshotRequest,
     status: u16,
