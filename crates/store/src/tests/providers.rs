@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::{ProviderQuirks, USUAL, behaves, flags};
+use super::{ProviderQuirks, USUAL, behaves, body, flags, noise};
+use crate::ErrorKind;
 use crate::credentials::Env;
 use crate::flags::{Provider, StoreFlags};
 use crate::location::Location;
 use test_support::stores::{
-    AZURE_PAGE, AlibabaServer, AzureServer, BUCKET, GoogleServer, OpenStack, SWIFT_PAGE,
+    AZURE_PAGE, AlibabaServer, AzureServer, BUCKET, Ceph, GoogleServer, OpenStack, SWIFT_PAGE,
 };
 
 const AZURE: ProviderQuirks = ProviderQuirks {
@@ -80,6 +81,32 @@ async fn swift_passes_the_conformance_suite() {
         segments.len() == 3 && segments.iter().all(of_it),
         "{segments:?}"
     );
+}
+
+/// The sidecar relies on both results to notice such a loss.
+#[test]
+#[ignore = "slow: only Ceph hides the size of an object that has lost its first segment"]
+fn ceph_object_without_its_first_segment_has_no_size_and_fails_a_read() {
+    const KEY: &str = "p/v2/large";
+
+    let Some(ceph) = Ceph::start() else { return };
+    let variables = ceph.swift_variables(&ceph.address().to_string());
+
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let store = open(Provider::Swift, "", variables).store;
+        let content = body(&noise(12 << 20, 1), true);
+        store.put(KEY, content).await.unwrap();
+        let segments = store.list(&format!("{KEY}/")).await.unwrap();
+        assert!(segments.len() > 1, "{segments:?}");
+
+        store.delete(&segments[0].key).await.unwrap();
+
+        let listed = store.list("p/").await.unwrap();
+        let object = listed.iter().find(|object| object.key == KEY).unwrap();
+        assert_eq!(object.bytes, None);
+        let error = store.get(KEY, 0..1).await.unwrap_err();
+        assert_eq!(error.kind, ErrorKind::MissingSegment);
+    });
 }
 
 /// The variable that passes the credentials path to the child process of the Alibaba test.
