@@ -52,7 +52,7 @@ impl Shell {
         serde_json::from_str(&self.output(commands)).unwrap()
     }
 
-    fn execute(&self, commands: &str, code: i32) -> String {
+    pub(crate) fn execute(&self, commands: &str, code: i32) -> String {
         let path = std::env::var("PATH").unwrap_or_default();
         // The plugin's own timeouts are 30 minutes or more.
         let output = Command::new("timeout")

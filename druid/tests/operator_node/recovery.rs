@@ -109,14 +109,14 @@ pub(crate) fn others<'a>(of: &str) -> Vec<&'a str> {
     all.into_iter().filter(|it| *it != of).collect()
 }
 
-/// Waits until the outage is reported, and returns the recommended commands.
-pub(crate) fn await_loss(ns: &Namespace) -> Vec<String> {
+/// Waits until the outage is reported.
+pub(crate) fn await_loss(ns: &Namespace) {
     poll(
         outage::REPORTED_WITHIN.unsigned_abs(),
         Duration::from_millis(350),
         "the outage is reported",
-        || outage::remedies(&ns.etcd("main"), druid_common::clock::now()).ok(),
-    )
+        || outage::require_reported(&ns.etcd("main"), druid_common::clock::now()).ok(),
+    );
 }
 
 /// Returns whether no Lease carries a recovery instruction.

@@ -852,7 +852,7 @@ impl Simulation {
                 .find(|it| it["type"] == "Ready");
             let has_quorum = cluster.leader(etcd).is_some();
             if !has_quorum && now.duration_since(since.1) > outage::REPORTED_WITHIN {
-                outage::remedies(object, now)?;
+                outage::require_reported(object, now)?;
             }
             let ready = ready.map(|it| it["status"] == "True");
             if ready != Some(leads) {

@@ -68,15 +68,19 @@ fn import(ns: &Namespace, objects: &[Value]) {
     );
 }
 
+/// Checks that the status and `doctor` print the same command for the recovery, and runs it.
 fn run_printed_remedy(ns: &Namespace, shell: &Shell) {
-    let commands = await_loss(ns);
-    ns.until("main", "names the remedy", |it| {
-        it["status"]["conditions"]
-            .to_string()
-            .contains(commands.last()?)
-            .then_some(())
+    let command = format!("kubectl druid recover main -n {} --confirm --wait", ns.name);
+
+    await_loss(ns);
+    ns.until("main", "names the remedy", |etcd| {
+        let conditions = etcd["status"]["conditions"].to_string();
+        conditions.contains(&command).then_some(())
     });
-    shell.run(commands.last().unwrap(), 0);
+    let report = shell.execute("kubectl druid doctor main", 3);
+    assert!(report.contains(&command), "{report}");
+
+    shell.run(&command, 0);
 }
 
 #[test]

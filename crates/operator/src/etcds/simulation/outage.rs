@@ -34,23 +34,13 @@ pub(crate) fn doctor_inputs(etcd: &Value) -> DoctorInputs {
 }
 
 /// Checks that the condition `Ready`, which the quorum alert reads, and `doctor` report that clients cannot write.
-/// Returns the commands that `doctor` recommends.
-pub(crate) fn remedies(etcd: &Value, now: Timestamp) -> Result<Vec<String>, String> {
-    let inputs = doctor_inputs(etcd);
-    let report = diagnose(&inputs, now);
-    let finding = report
-        .findings
-        .into_iter()
-        .find(|it| it.code == "QuorumLost" && report.verdict == OverallHealth::Action);
-    let finding = finding.ok_or_else(|| {
-        format!(
-            "the outage is not reported: {}",
-            etcd["status"]["conditions"]
-        )
-    })?;
-    Ok(finding
-        .remedy
-        .into_iter()
-        .filter_map(|it| it.command)
-        .collect())
+pub(crate) fn require_reported(etcd: &Value, now: Timestamp) -> Result<(), String> {
+    let report = diagnose(&doctor_inputs(etcd), now);
+    let has_finding = report.findings.iter().any(|it| it.code == "QuorumLost");
+    if has_finding && report.verdict == OverallHealth::Action {
+        return Ok(());
+    }
+
+    let conditions = &etcd["status"]["conditions"];
+    Err(format!("the outage is not reported: {conditions}"))
 }
