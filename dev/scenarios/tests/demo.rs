@@ -185,7 +185,7 @@ fn local_cluster(cluster: &Named) {
     let bounded = [("--watch", "--watch --request-timeout=3s")];
     let lines = [
         example(PAGE, "cluster up", &[]),
-        example(PAGE, "the first run", &[]),
+        example(PAGE, "xtask deploy", &[]),
         example(PAGE, "cluster env", &[]),
         example(PAGE, "apply", &[]),
         wait("condition=AllMembersReady"),
@@ -233,15 +233,15 @@ fn on_an_external_cluster(cluster: &Named, directory: &Path) {
     let mine = directory.join("mine.yaml");
     std::fs::write(&mine, etcd.to_string()).unwrap();
     let report = directory.join("theirs");
-    let own = format!("--etcd {} --report {}", mine.display(), report.display());
-    let instead = [
-        ("FILE", "$KUBECONFIG"),
-        ("registry.example", "druid.local"),
-        ("[--etcd my-etcd.yaml]", &own),
-    ];
+    let instead = [("FILE", "$KUBECONFIG"), ("registry.example", "druid.local")];
+    let demo = example(PAGE, "--kubeconfig", &instead);
     let lines = [
         r#"eval "$(cargo xtask cluster env)"; unset AUDIT_LOG CONTAINERD_SOCK"#.to_owned(),
-        example(PAGE, "--kubeconfig", &instead),
+        format!(
+            "{demo} --etcd {} --report {}",
+            mine.display(),
+            report.display()
+        ),
     ];
     let program = testbed::cluster::helm(directory).unwrap();
     succeeds(shell(cluster, &lines).env("HELM", program.get_program()));
