@@ -173,6 +173,22 @@ fn statuses(status: &EtcdStatus) -> BTreeMap<String, (String, Time)> {
     members.chain(conditions).collect()
 }
 
+/// Late snapshots are not reported while a cluster is starting. If only `status` counts as starting, and has no verdict on the
+/// backup, gives it the failure that `other` reports.
+fn end_backup_grace(status: &mut EtcdStatus, other: &EtcdStatus) {
+    let is_only_undetermined_here = |kind| {
+        let [here, there] = [&*status, other].map(|it| Some(find(it, kind)?.status.as_str()));
+        here == Some("Unknown") && there == Some("False")
+    };
+    if !is_only_undetermined_here(Kind::Ready) || !is_only_undetermined_here(Kind::BackupReady) {
+        return;
+    }
+
+    let failure = find(other, Kind::BackupReady).unwrap();
+    let mut conditions = status.conditions.iter_mut().flatten();
+    *conditions.find(|it| it.kind == failure.kind).unwrap() = failure.clone();
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
@@ -237,6 +253,8 @@ proptest! {
         let other = StatusInputs { previous: other, ..inputs.clone() };
         let [mut one, mut two] = [&inputs, &other].map(|inputs| without_times(&status(inputs, at(0)).status));
         // The previous status only determines how long a cluster without a ready pod has been starting.
+        end_backup_grace(&mut one, &two);
+        end_backup_grace(&mut two, &one);
         let is_down = !inputs.pods.values().any(|it| it.is_ready);
         let is_starting = |it: &Condition| {
             it.reason == "QuorumNotFormed" || is_down && it.kind == "Ready" && it.status == "Unknown"
