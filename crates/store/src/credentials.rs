@@ -175,6 +175,20 @@ impl FileFormat {
     }
 }
 
+/// Returns the scalar values of a JSON object.
+fn json_fields(text: &str) -> serde_json::Result<BTreeMap<String, std::io::Result<String>>> {
+    use serde_json::Value;
+
+    let object: BTreeMap<String, Value> = serde_json::from_str(text)?;
+    let scalar = |(name, value)| match value {
+        Value::String(text) => Some((name, Ok(text))),
+        Value::Bool(yes) => Some((name, Ok(yes.to_string()))),
+        Value::Number(number) => Some((name, Ok(number.to_string()))),
+        Value::Null | Value::Array(_) | Value::Object(_) => None,
+    };
+    Ok(object.into_iter().filter_map(scalar).collect())
+}
+
 /// The credential fields of a provider and their origin.
 struct Fields {
     variable: String,
@@ -211,65 +225,26 @@ impl Fields {
 
     fn one_file(variable: String, path: PathBuf) -> Result<Self, CredentialError> {
         let text = slurp(&variable, &path)?;
-        match FileFormat::of(&text) {
-            FileFormat::Manifest => Self::manifest(variable, path, &text),
-            FileFormat::Ini => Self::ini(variable, path, &text),
-            FileFormat::Json => Self::json(variable, path, &text),
-        }
-    }
-
-    fn manifest(variable: String, path: PathBuf, text: &str) -> Result<Self, CredentialError> {
-        match secret_manifest::fields(text) {
-            Ok(values) => Ok(Self {
-                variable,
-                path,
-                in_one_file: true,
-                values,
-            }),
-            Err(why) => Err(CredentialError::Manifest {
-                variable,
-                path,
+        let values = match FileFormat::of(&text) {
+            FileFormat::Manifest => {
+                secret_manifest::fields(&text).map_err(|why| CredentialError::Manifest {
+                    variable: variable.clone(),
+                    path: path.clone(),
+                    why,
+                })?
+            }
+            FileFormat::Ini => ini_file::fields(&text).map_err(|why| CredentialError::NotIni {
+                variable: variable.clone(),
+                path: path.clone(),
                 why,
-            }),
-        }
-    }
-
-    fn ini(variable: String, path: PathBuf, text: &str) -> Result<Self, CredentialError> {
-        match ini_file::fields(text) {
-            Ok(values) => Ok(Self {
-                variable,
-                path,
-                in_one_file: true,
-                values,
-            }),
-            Err(why) => Err(CredentialError::NotIni {
-                variable,
-                path,
-                why,
-            }),
-        }
-    }
-
-    fn json(variable: String, path: PathBuf, text: &str) -> Result<Self, CredentialError> {
-        let not_json = |why: String| CredentialError::NotJson {
-            variable: variable.clone(),
-            path: path.clone(),
-            why,
+            })?,
+            FileFormat::Json => json_fields(&text).map_err(|error| CredentialError::NotJson {
+                variable: variable.clone(),
+                path: path.clone(),
+                why: place_in_json(&error),
+            })?,
         };
-        let object: BTreeMap<String, serde_json::Value> =
-            serde_json::from_str(text).map_err(|error| not_json(place_in_json(&error)))?;
-        let values = object
-            .into_iter()
-            .filter_map(|(name, value)| {
-                use serde_json::Value;
-                match value {
-                    Value::String(text) => Some((name, Ok(text))),
-                    Value::Bool(yes) => Some((name, Ok(yes.to_string()))),
-                    Value::Number(number) => Some((name, Ok(number.to_string()))),
-                    Value::Null | Value::Array(_) | Value::Object(_) => None,
-                }
-            })
-            .collect();
+
         Ok(Self {
             variable,
             path,

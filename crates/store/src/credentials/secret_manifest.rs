@@ -49,26 +49,24 @@ const MANIFEST_KEYS: [&str; 5] = ["apiVersion", "metadata", "items", "data", "st
 /// Returns whether a text has the keys of a Kubernetes object. It does not parse the text, so that a manifest with a
 /// syntax error is recognized too.
 pub(super) fn is_manifest(text: &str) -> bool {
-    let has_kind = has_key(text, "kind");
+    let is_manifest_key = |key: &str| MANIFEST_KEYS.contains(&key);
 
-    // kubectl prints `kind` after `data`, so truncated YAML can lack it.
-    MANIFEST_KEYS
-        .iter()
-        .any(|key| has_unquoted_key(text, key) || has_kind && has_key(text, key))
-}
+    // kubectl prints `kind` after `data`, so truncated YAML can lack it. JSON quotes its keys, and no provider's
+    // `NAME=VALUE` lines use the keys of a manifest.
+    if keys(text.lines()).any(is_manifest_key) {
+        return true;
+    }
 
-/// JSON quotes its keys, and no provider's `NAME=VALUE` lines use the keys of a manifest.
-fn has_unquoted_key(text: &str, wanted: &str) -> bool {
-    text.lines()
-        .filter_map(|line| line.split_once(':'))
-        .any(|(key, _)| key.trim() == wanted)
-}
-
-fn has_key(text: &str, wanted: &str) -> bool {
     let entries = text.split(['\n', '\r', '{', ',']);
-    entries
-        .filter_map(|entry| entry.split_once(':'))
-        .any(|(key, _)| key.trim().trim_matches(['"', '\'']) == wanted)
+    let unquoted: Vec<_> = keys(entries)
+        .map(|key| key.trim_matches(['"', '\'']))
+        .collect();
+    unquoted.contains(&"kind") && unquoted.into_iter().any(is_manifest_key)
+}
+
+/// Returns the key of each `KEY: VALUE` entry.
+fn keys<'a>(entries: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &'a str> {
+    entries.filter_map(|entry| Some(entry.split_once(':')?.0.trim()))
 }
 
 /// Returns the decoded keys of the only Secret.
