@@ -65,7 +65,7 @@ pub use releases::{Releases, UnknownRelease, template_image};
 pub use revisions::{MemberTemplate, RevisionHistory};
 pub use roll_plan::{ReadinessUpdate, RollInputs, RollPlan, needs_spec_now};
 pub use scale_out::{DeferredScaleOut, Placement, ScaleOutInputs, defer_scale_out, is_scheduled};
-pub use selected_version::{selected_image, store_selected_version};
+pub use selected_version::{selected_image, store_selected_version, version_in_selected_image};
 pub use snapshot::{
     SNAPSHOT_TASK_TTL_SECONDS, snapshot_task, snapshot_timeout, snapshot_work, task_name,
     with_snapshot_timeout,

@@ -261,7 +261,7 @@ fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
-fn etcd_image(spec: &PodSpec) -> Option<&str> {
+pub(super) fn etcd_image(spec: &PodSpec) -> Option<&str> {
     let mut containers = spec.containers.iter();
     let etcd = containers.find(|container| container.name == ETCD)?;
     etcd.image.as_deref()

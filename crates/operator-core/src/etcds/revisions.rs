@@ -52,6 +52,13 @@ impl RevisionHistory {
             .retain(|name, _| name == newest || of_pods.contains(name.as_str()));
     }
 
+    /// Replaces the declared version of all revisions with the one that their common image contains.
+    pub fn correct_version(&mut self, version: Version) {
+        for template in self.0.values_mut() {
+            template.version = version;
+        }
+    }
+
     /// Forgets the history if it knows none of the revisions in use: another operator has replaced all pods since it
     /// was stored. The cluster is then taken over again, without a restart.
     pub fn forget_if_foreign<'a>(&mut self, in_use: impl Iterator<Item = &'a str>) {

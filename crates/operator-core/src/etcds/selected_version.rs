@@ -7,8 +7,11 @@ use druid_api::annotation;
 use druid_api::names::{ETCD_IMAGE, ETCD_VERSION};
 use druid_upgrade::etcd::version::Version;
 use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
 
 use super::current_revision::is_on_delete;
+use super::pinned_images::is_same_name;
+use super::processes::etcd_image;
 use super::releases::template_image;
 
 /// Adds the version and its image to a rendered StatefulSet.
@@ -26,6 +29,26 @@ pub(super) fn selected_version(set: &StatefulSet) -> Option<Version> {
 /// Returns the stored image, or the template's image if another operator has written the template last.
 pub fn selected_image(set: &StatefulSet) -> Option<&str> {
     own_annotation(set, ETCD_IMAGE).or_else(|| template_image(set, "etcd"))
+}
+
+/// Returns the version that the stored image contains, if all pods run that image and their members agree. `running` has the
+/// version of each member that answers.
+pub fn version_in_selected_image(
+    set: &StatefulSet,
+    pods: &[&Pod],
+    running: &[Version],
+) -> Option<Version> {
+    let selected = own_annotation(set, ETCD_IMAGE)?;
+    let runs_selected = |pod: &&Pod| {
+        let image = pod.spec.as_ref().and_then(etcd_image);
+        image.is_some_and(|image| is_same_name(image, selected))
+    };
+    if running.len() != pods.len() || !pods.iter().all(runs_selected) {
+        return None;
+    }
+
+    let version = *running.first()?;
+    running.iter().all(|it| *it == version).then_some(version)
 }
 
 /// An earlier druid removes the annotations when it applies the StatefulSet. etcd-druid may keep them, but sets its own

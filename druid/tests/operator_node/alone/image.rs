@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use test_support::cluster::Cluster;
+use test_support::operator::etcd::Address;
 use test_support::operator::namespace::{Namespace, Pod, condition, text};
-use test_support::operator::{NEW, OLD, eventually};
+use test_support::operator::writer::Writer;
+use test_support::operator::{NEW, OLD, Operator, eventually};
 
 /// Points an image vector entry to an image that cannot be pulled.
 fn nowhere(objects: &mut [Value], name: &str) {
@@ -53,6 +56,34 @@ pub(super) fn await_image_refusal(ns: &Namespace, before: &BTreeMap<String, Pod>
     let etcd = &set["spec"]["template"]["spec"]["containers"][0];
     assert_eq!(etcd["image"], before["main-0"].image);
     text(&upgrade["message"])
+}
+
+#[test]
+#[ignore = "slow: a new Etcd starts on an image that contains another patch version than its entry declares"]
+fn new_etcd_with_a_mislabeled_image_is_reported_and_repaired() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _alone = Operator::alone();
+    let ns = Namespace::new(operator, "mislabeled");
+    ns.operator.cluster.load_images(&["3.5.34"]);
+    ns.operator.install_with(true, |all| {
+        set_image(all, "etcd-wrapper-next", &Cluster::image("3.5.34"));
+    });
+    let mut spec = ns.spec("main");
+    spec.as_object_mut().unwrap().remove("upgrade");
+    ns.ready("main", &spec);
+    let writer = Writer::start(Address::plain(ns.client("main")));
+
+    let upgrade = ns.await_phase("main", 1, NEW, "Refused");
+    assert_eq!(upgrade["reason"], "ImageUnusable", "{upgrade}");
+    assert_eq!(upgrade["revisions"][0]["version"], "3.5.34", "{upgrade}");
+
+    ns.operator.install(true);
+    ns.await_release("main", NEW);
+    assert_eq!(ns.versions("main", None), [NEW.to_owned()].into());
+    writer.finish();
+    ns.operator.install(false);
 }
 
 /// Creates the single-member Etcd `main` with an image that cannot be pulled, and then corrects the image vector.

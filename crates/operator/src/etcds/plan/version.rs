@@ -4,6 +4,7 @@ use druid_api::Etcd;
 use druid_operator_core::etcds::state::State;
 use druid_operator_core::etcds::{
     Approval, Catalog, RevisionHistory, TargetInputs, VersionTarget, ready, stranded,
+    version_in_selected_image,
 };
 use druid_operator_core::render::{Spec, SpecError};
 use druid_operator_core::rollout::{Permit, Turn};
@@ -156,10 +157,42 @@ impl<'a> VersionInputs<'a> {
             None
         } else {
             let set = self.observed.objects.set.as_ref();
-            self.catalog()
-                .template_version(set, self.revisions, &self.running_versions())
+            let reported = self.evidence.version_in_first_image;
+            reported.filter(|_| self.has_first_image()).or_else(|| {
+                self.catalog()
+                    .template_version(set, self.revisions, &self.running_versions())
+            })
         };
         in_template.or_else(|| self.predecessor_version().ok()?)
+    }
+
+    /// The image of a new Etcd gets no image check, so its members take precedence over the version that it declares. If the
+    /// two differ, a request for the declared version leads to an ordinary version change, whose image check refuses the image.
+    pub(crate) fn version_in_first_image(&self) -> Option<Version> {
+        if !self.has_first_image() {
+            return None;
+        }
+
+        let objects = &self.observed.objects;
+        let pods: Vec<_> = objects.pods.values().collect();
+        version_in_selected_image(objects.set.as_ref()?, &pods, &self.running_versions())
+    }
+
+    /// From the first update on, only the engine changes the version, and it verifies each member itself. A takeover keeps
+    /// the version that it has found, so that it restarts no member.
+    fn has_first_image(&self) -> bool {
+        let has_updated = self.record().is_some_and(|record| record.attempt > 0);
+        !has_updated && self.state.taken_over_version.is_none()
+    }
+
+    /// Returns the engine's latest record. Versions do not depend on its template hashes, which older records lack.
+    fn record(&self) -> Option<Record> {
+        let stored = || {
+            stored_record(self.etcd)?
+                .read(&TemplateHash::default())
+                .ok()
+        };
+        self.unwritten_record.cloned().or_else(stored)
     }
 
     fn predecessor_version(&self) -> Result<Option<Version>, SpecError> {
@@ -175,9 +208,6 @@ impl<'a> VersionInputs<'a> {
     }
 
     fn target_from(&self, template: Option<Version>) -> VersionTarget {
-        // The target does not depend on the record's template hashes, which older records lack.
-        let stored =
-            stored_record(self.etcd).and_then(|record| record.read(&TemplateHash::default()).ok());
         self.catalog().target(&TargetInputs {
             settings: self.spec.upgrade,
             minor: self.settings.config.etcd_version,
@@ -186,7 +216,7 @@ impl<'a> VersionInputs<'a> {
             last_approved: self.state.approved_version,
             taken_over: self.state.taken_over_version,
             template,
-            record: self.unwritten_record.or(stored.as_ref()),
+            record: self.record().as_ref(),
         })
     }
 

@@ -95,6 +95,9 @@ pub(crate) async fn observe_and_plan<'a>(
     let template = versions.current_template()?;
     let version = template.version;
     let evidence = versions.evidence;
+    if let Some(version) = evidence.version_in_first_image {
+        revisions.correct_version(version);
+    }
 
     let (desired, etcd) = DesiredEtcd::split(*effective, host_paths, evidence);
     let mut writer = StateWriter::new(context, key, writer_cache, store, etcd, revisions, template);
@@ -143,6 +146,8 @@ async fn with_evidence<'a>(
             .releases
             .rendered_by_etcd_druid(set, &config);
     }
+
+    inputs.evidence.version_in_first_image = inputs.version_in_first_image();
 
     if inputs.may_bootstrap_again() {
         let leases = apis.leases(key).await?;

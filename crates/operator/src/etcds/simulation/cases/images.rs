@@ -217,6 +217,38 @@ fn a_mistyped_version_in_a_new_etcd_can_be_corrected() {
 }
 
 #[test]
+fn a_new_etcd_has_the_version_that_its_image_contains_and_can_be_corrected() {
+    for (declared, running, corrected) in [
+        ("3.5.27", "3.5.30", PATCH),
+        ("3.5.27", "3.5.26", NEXT),
+        ("3.5.27", "3.4.34", NEXT),
+        ("3.5.34", "3.6.15", Version::new(3, 5, 34)),
+    ] {
+        case(true, async |it| {
+            let image = format!("custom:{declared}-contains-{running}");
+            it.create("c", json!({ "replicas": 3, "etcd": { "image": image } }));
+            let backup = it.get("etcds", "a")["spec"]["backup"].take();
+            it.cluster().server.edit("etcds", "c", it.now, |it| {
+                it["spec"]["backup"] = backup;
+            });
+
+            it.wait(20).await;
+            let upgrade = it.get("etcds", "c")["status"]["upgrade"].take();
+            assert_eq!(upgrade["revisions"][0]["version"], running, "{upgrade}");
+            assert_eq!(it.upgrade_state("c"), "Refused ImageUnusable", "{upgrade}");
+
+            it.cluster().server.edit("etcds", "c", it.now, |it| {
+                it["spec"]["etcd"]["image"] = json!(format!("custom:{corrected}"));
+            });
+            it.wait(60).await;
+            let status = it.get("etcds", "c")["status"].take();
+            assert_eq!(it.versions("c"), [corrected; 3], "{status}");
+            assert_eq!(it.operation("c")["state"], "Succeeded", "{status}");
+        });
+    }
+}
+
+#[test]
 fn the_status_reports_images_that_could_not_be_checked() {
     case(true, async |it| {
         it.perform(Action::Node(Node::RunsNoJob));

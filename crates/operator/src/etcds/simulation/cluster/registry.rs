@@ -66,7 +66,14 @@ impl FakeCluster {
         let set = self.server.get("statefulsets", etcd).unwrap();
         let image = &set["spec"]["template"]["spec"]["containers"][0]["image"];
         let is_unusable = self.registry.lacks(image) || image.to_string().contains("-contains-");
-        if is_unusable && self.node != super::Node::RunsNoJob && !self.listed(etcd).is_empty() {
+
+        // The image with which an Etcd was created has had no check.
+        let first_pod = self.server.get("pods", &format!("{etcd}-0"));
+        let is_in_use =
+            first_pod.is_some_and(|pod| pod["spec"]["containers"][0]["image"] == *image);
+        let could_be_checked = self.node != super::Node::RunsNoJob && !self.listed(etcd).is_empty();
+
+        if is_unusable && !is_in_use && could_be_checked {
             self.breaks(format!(
                 "the template of {etcd} has the unusable image {image}"
             ));
