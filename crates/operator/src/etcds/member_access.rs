@@ -17,7 +17,7 @@ use druid_operator_core::render::{HostPaths, Provider, Settings, Source, Spec};
 use druid_sidecar_core::recovery::Instruction;
 use druid_upgrade::etcd::cluster::{Answer, ClusterState};
 use druid_upgrade::etcd::member::MemberName;
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -37,6 +37,8 @@ use crate::relay::{Channel, MemberClient, Relay, is_serving};
 /// be serving, whatever its pod's readiness. A recovery waits this long after a quorum loss, so it is shorter than
 /// the age at which a Lease expires.
 const FRESH_LEASE: SignedDuration = SignedDuration::from_secs(30);
+/// Within this time, no other operator can have taken over and completed a task, which would leave the Leases without a trace.
+const RECENT_OBSERVATION: SignedDuration = SignedDuration::from_secs(15);
 
 /// A handle to an Etcd's members that keeps its connections between queries.
 pub(crate) struct Cluster {
@@ -161,6 +163,7 @@ impl Cluster {
     /// Fails if an object cannot be read.
     pub(crate) async fn survivors(&mut self) -> Result<Survivors, TaskFailure> {
         let etcd = self.etcd().await?;
+        let leases_read_at = now();
         let (spec, mut objects) = self.objects(&etcd).await?;
         let (mut resources, mut fresh) = (BTreeMap::new(), BTreeSet::new());
         for ordinal in 0..spec.replicas {
@@ -193,6 +196,7 @@ impl Cluster {
             shared: ops_task::EtcdMembers::shared_in(&objects.leases),
             source: spec.source,
             fresh,
+            leases_read_at,
         })
     }
 
@@ -228,8 +232,12 @@ impl Cluster {
     ) -> Result<(), TaskFailure> {
         let lease = ApiResource::erase::<Lease>(&());
         let namespace = &self.key.namespace;
+
+        // The queries of the members can change the resource versions: a relayed call writes to the Lease, and the wait for
+        // an unresponsive member can outlast a heartbeat.
         let is_relayed = found.members.iter().any(|(_, it)| it.relay.is_some());
-        let newer = if is_relayed {
+        let is_recent = now().duration_since(found.leases_read_at) < RECENT_OBSERVATION;
+        let newer = if is_relayed || is_recent {
             let leases = self.apis.leases(&self.key).await;
             leases.map_err(|error| failed(&error))?
         } else {
@@ -237,8 +245,7 @@ impl Cluster {
         };
         for (member, instruction) in all {
             let owned = found.resources.get(member);
-            // Relayed calls have changed the resource version. The newer one stands in while the instruction and
-            // the report are unchanged.
+            // The newer resource version stands in while the instruction and the report are unchanged.
             let newer = newer.iter().find(|it| it.name_any() == member.0);
             let newer = newer.map(|it| MemberResources::from_objects(None, None, Some(it)));
             let newer = newer.filter(|new| {
@@ -372,6 +379,7 @@ pub(crate) struct Survivors {
     pub(crate) shared: Vec<api::JoinedMember>,
     /// The members whose Leases were renewed within [`FRESH_LEASE`].
     fresh: BTreeSet<MemberName>,
+    leases_read_at: Timestamp,
 }
 
 impl Survivors {
