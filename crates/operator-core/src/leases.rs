@@ -12,6 +12,8 @@ use druid_sidecar_core::corruption::CorruptionReport;
 use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::lease::START;
 use druid_sidecar_core::links::inactive_peers;
+use druid_sidecar_core::maintenance::LeaseAnnotation as _;
+use druid_sidecar_core::maintenance::integrity::ScanReport;
 use druid_upgrade::etcd::links::LinkProbes;
 use druid_upgrade::etcd::member::{MemberId, MemberName};
 use druid_util::duration::later;
@@ -149,6 +151,14 @@ pub fn holder_identity(lease: &Lease) -> Option<&str> {
 /// Returns the ID of the member that has renewed a member Lease.
 pub(crate) fn holder(lease: &Lease) -> Option<MemberId> {
     MemberId::from_hex(Identity::parse(holder_identity(lease)).ok()?.id)
+}
+
+/// Returns the report of a scan that has found the member's database corrupt.
+pub(crate) fn scan_report(lease: &Lease) -> Option<ScanReport> {
+    let report = ScanReport::read(lease.metadata.annotations.as_ref()?)?;
+
+    // An older sidecar does not withdraw the report about the member that it has replaced.
+    (holder(lease) == Some(report.member)).then_some(report)
 }
 
 /// Returns what the sidecars report about the links between their members.

@@ -15,7 +15,7 @@ use druid_util::lines::excerpt;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 
-use crate::leases::{holder, renew_time};
+use crate::leases::{holder, renew_time, scan_report};
 use crate::render::Spec;
 
 #[derive(Clone, Debug, Default)]
@@ -59,10 +59,7 @@ impl Reports {
                     .volumes
                     .extend(volume.map(|it| (spec.pod(ordinal), it)));
 
-                // An older sidecar does not withdraw the report about the member that it has replaced.
-                if let Some(report) = ScanReport::read(annotations)
-                    && holder(lease) == Some(report.member)
-                {
+                if let Some(report) = scan_report(lease) {
                     reports.corrupt.push((spec.pod(ordinal), report));
                 }
 

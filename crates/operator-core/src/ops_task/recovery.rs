@@ -35,6 +35,7 @@
 //!
 //! A [`Restore`] task has the same phases, but it stops a cluster that may be healthy, and the user selects the data. Its
 //! seed backs up its old data first, and deletes that data if the volume would otherwise lack the space for an undo.
+//! [`stop_order`] ensures that this backup has the last writes, even if most members are corrupt.
 
 mod admission;
 mod backup;
@@ -51,6 +52,7 @@ pub(super) mod restore;
 mod seeding;
 mod source;
 mod step;
+mod stop_order;
 mod winding_up;
 
 use druid_upgrade::etcd::member::MemberName;

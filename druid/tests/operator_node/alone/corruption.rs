@@ -1,5 +1,5 @@
 //! One record of the leader is corrupt when the feature gate is enabled. No member restarts, `doctor` names the leader, and
-//! its remedy leads to an upgrade and a rollback without a lost write.
+//! its remedy leads to an upgrade and a rollback without a lost write. The remedy for a corrupt majority loses no write either.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -10,6 +10,7 @@ use std::path::Path;
 use druid_common::files::read_at::FileAt;
 use druid_etcd_format::bolt;
 use druid_etcd_format::mvcc::{KeyValue, bucket};
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::operator_node::docs::Shell;
@@ -18,7 +19,7 @@ use test_support::damage::{Damage, Layout};
 use test_support::operator::etcd::{self, Address};
 use test_support::operator::namespace::{Namespace, condition, text};
 use test_support::operator::writer::Writer;
-use test_support::operator::{NEW, OLD, Operator};
+use test_support::operator::{NEW, OLD, Operator, eventually};
 
 /// The phase and the reason with which an upgrade stops.
 type Stop = [&'static str; 2];
@@ -186,4 +187,67 @@ fn leader_with_a_corrupt_key_is_replaced_before_the_upgrade() {
 #[ignore = "slow: etcd's hashes miss a corrupt lease, so only the leader's snapshot reveals it"]
 fn leader_with_a_corrupt_lease_is_replaced_before_the_upgrade() {
     remedy_of_doctor_repairs_the_leader("corrupt-lease", 3, corrupt_lease, HALTED);
+}
+
+/// Corrupts the members, and waits until their scans have reported it.
+fn corrupt_and_scan(ns: &Namespace, pods: &[String]) {
+    for pod in pods {
+        corrupt_lease(&volume(ns, pod).join("new.etcd/member/snap/db"));
+    }
+
+    let settings = json!({ "hashCheckInterval": "5s" }).to_string();
+    let annotations = json!({ "druid.gardener.cloud/maintenance": settings });
+    ns.patch(
+        "main",
+        &json!({ "metadata": { "annotations": annotations } }),
+    );
+    eventually("the scans report the members", || {
+        let is_reported = |lease: &&Value| {
+            lease["metadata"]["annotations"]["druid.gardener.cloud/database-scan"].is_string()
+        };
+        (ns.list("leases").iter().filter(is_reported).count() == pods.len()).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "slow: a corrupt majority acknowledges writes that the intact member lacks when the restore starts"]
+fn restore_of_a_corrupt_majority_lets_the_intact_member_catch_up() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _alone = Operator::alone();
+    let ns = Namespace::new(operator, "corrupt-majority");
+    let (writer, shell) = (start(&ns, 3), Shell::new(&ns));
+
+    let (leader, before) = (leader(&ns), ns.pods("main"));
+    let intact = before.keys().find(|pod| **pod != leader).unwrap();
+    let corrupt: Vec<_> = before
+        .keys()
+        .filter(|pod| *pod != intact)
+        .cloned()
+        .collect();
+    corrupt_and_scan(&ns, &corrupt);
+    let commands = remedy(&shell, &corrupt[0]);
+    assert_eq!(commands.len(), 1, "{commands:?}");
+
+    ns.signal_etcd(intact, Signal::SIGSTOP);
+    ns.await_unready(intact);
+    writer.await_more();
+
+    std::thread::scope(|scope| {
+        scope.spawn(|| shell.run(&commands[0], 0));
+
+        eventually("a corrupt member has stopped", || {
+            let pods = ns.pods("main");
+            let is_replaced = |pod| pods.get(pod).is_some_and(|it| it.uid != before[pod].uid);
+            corrupt.iter().any(is_replaced).then_some(())
+        });
+        let pod = ns.operator.cluster.get(ns.name, "pod", intact);
+        assert_eq!(pod["metadata"]["uid"], before[intact].uid);
+        assert_eq!(pod["metadata"]["deletionTimestamp"], Value::Null);
+        ns.signal_etcd(intact, Signal::SIGCONT);
+    });
+
+    ns.await_ready("main");
+    writer.finish();
 }

@@ -99,7 +99,14 @@ impl Recovery {
         let admission = TEST_RESTORE_TIMEOUT.saturating_add(self.pod_timeout);
         let margin = MAX_ALLOWANCE.try_into().unwrap_or(SignedDuration::MAX);
 
+        // A restore task can stop the members in two steps.
+        let first_stop = match self.restore {
+            Some(_) => self.stop_timeout,
+            None => SignedDuration::ZERO,
+        };
+
         admission
+            .saturating_add(first_stop)
             .saturating_add(self.report_timeout())
             .saturating_add(self.seed_timeout())
             .saturating_add(self.join_timeout)

@@ -7,6 +7,7 @@ use druid_sidecar_core::recovery::{Instruction, Order};
 
 use super::source::select_seed;
 use super::step::Instructions;
+use super::stop_order::{NextStop, next_stop};
 use super::{
     Decision, MemberResources, Recovery, RecoveryBlocker, RecoveryCluster, RecoveryInputs,
     RecoveryStep,
@@ -31,13 +32,21 @@ impl Recovery {
         }
 
         // A pod that stays terminating may still run etcd on an unreachable node. No option overrides this check.
-        if let Some(stopping) = cluster.names_where(|member| member.is_stopping(cluster.task)) {
+        if let Some(stopping) = cluster.stopping_members() {
             let awaited = format!("the pods of {stopping} to stop");
             return inputs.wait_or_fail(
                 self.stop_timeout,
                 awaited,
                 RecoveryBlocker::NotStopped(stopping),
             );
+        }
+
+        // Only the stop order leaves a member without a hold.
+        let has_hold = |member: &MemberResources| member.instruction_of(cluster.task).is_some();
+        if !cluster.resources.values().all(has_hold) {
+            return Ok(RecoveryStep::Wait(
+                "a member with intact data to catch up".to_owned(),
+            ));
         }
 
         if let Some(unreported) =
@@ -65,9 +74,19 @@ impl Recovery {
         let cluster = &inputs.cluster;
         let is_overdue = !inputs.within(self.stop_timeout);
 
+        let next_stop = self.restore.as_ref().map(|_| next_stop(cluster));
+        let may_stop = |name| match &next_stop {
+            None | Some(NextStop::All) => true,
+            Some(NextStop::Only(members)) => members.contains(name),
+            // A member that cannot catch up must not block the repair, and the result names the possible loss. A pod that
+            // does not stop fails the task, so the other members keep serving.
+            Some(NextStop::AfterCatchUp) => is_overdue && cluster.stopping_members().is_none(),
+        };
+
         let mut holds = Instructions::new();
         for (name, member) in cluster.resources {
             let pod_to_delete = match member.instruction_of(cluster.task) {
+                None if !may_stop(name) => continue,
                 // A terminating pod needs no deletion, and its successor may have started since the observation.
                 None if member.is_pod_terminating() => None,
                 None => member.pod_uid(),
@@ -114,7 +133,7 @@ impl Recovery {
 /// If the operator observed no pod or a terminating pod, the hold names no pod to delete. A new pod can read the Lease
 /// between that observation and the write of the hold. It then runs etcd and never reports. Such a member gets a second
 /// hold, which names its pod, so there is never a third. That hold [restarts the timeouts](RecoveryStep::restarts_timeouts).
-fn may_have_missed_hold(member: &MemberResources, hold: &Instruction) -> bool {
+pub(super) fn may_have_missed_hold(member: &MemberResources, hold: &Instruction) -> bool {
     hold.pod.is_none() && member.may_run_etcd() && !member.has_reported_data(&hold.task)
 }
 

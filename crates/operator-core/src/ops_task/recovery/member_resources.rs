@@ -8,6 +8,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::leases::scan_report;
 use crate::pods::ready;
 
 /// The pod, PVC and Lease of a member.
@@ -17,6 +18,8 @@ pub struct MemberResources {
     pub pvc: Option<RemovableObject>,
     /// The reason why the member's volume is known to be lost.
     pub lost: Option<String>,
+    /// Whether a scan has found the member's database corrupt.
+    pub is_corrupt: bool,
     /// The operator's instruction in the Lease.
     pub instruction: Option<Instruction>,
     /// The sidecar's report in the Lease.
@@ -47,6 +50,7 @@ impl MemberResources {
         lease: Option<&Lease>,
     ) -> Self {
         let version = lease.and_then(|lease| lease.metadata.resource_version.clone());
+        let is_corrupt = lease.and_then(scan_report).is_some();
         let lease = lease
             .and_then(|lease| serde_json::to_value(lease).ok())
             .unwrap_or_default();
@@ -60,6 +64,7 @@ impl MemberResources {
             }),
             pvc: pvc.map(|pvc| RemovableObject::from_metadata(&pvc.metadata)),
             lost: (pvc_phase == Some("Lost")).then(|| "the PVC has lost its volume".to_owned()),
+            is_corrupt,
             instruction: Instruction::from_lease(&lease).ok().flatten(),
             report: OrderReport::from_lease(&lease),
             stage: OrderStage::from_lease(&lease),

@@ -112,6 +112,7 @@ impl ModelState {
             pod: Some(held(&format!("pod-{at}"), true)),
             pvc: Some(held(&format!("claim-{at}"), false)),
             lost: None,
+            is_corrupt: false,
             instruction: None,
             report: None,
             version: None,

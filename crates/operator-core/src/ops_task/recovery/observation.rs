@@ -113,6 +113,11 @@ impl RecoveryCluster<'_> {
         self.serving.keys().next()
     }
 
+    /// Returns the comma-separated names of the members whose pods must still stop.
+    pub(super) fn stopping_members(&self) -> Option<String> {
+        self.names_where(|member| member.is_stopping(self.task))
+    }
+
     /// Returns whether the seed was selected without this member's data, which may have later writes.
     pub(super) fn was_skipped(&self, name: &MemberName) -> bool {
         let skipped = self.result.skipped_members.as_deref().unwrap_or_default();

@@ -104,6 +104,123 @@ fn restore_names_corrupt_volumes_only_if_they_may_have_acknowledged_writes() {
     }
 }
 
+/// Returns a serving cluster in which a scan has reported the first `corrupt` members.
+fn with_corrupt_members(members: usize, corrupt: usize) -> ModelState {
+    let mut model = serving(&vec![data(2, 9, 90); members]);
+    for at in 0..corrupt {
+        model.resources_of(at).is_corrupt = true;
+    }
+    model
+}
+
+/// Returns the members that each step puts on hold.
+fn stop_batches(steps: &[RecoveryStep]) -> Vec<Vec<&str>> {
+    let mut batches = Vec::new();
+    for step in steps {
+        if let RecoveryStep::Instruct(all) = step
+            && all.values().flatten().any(|it| it.order == Order::Hold)
+        {
+            batches.push(all.keys().map(|name| name.0.as_str()).collect());
+        }
+    }
+    batches
+}
+
+/// Admits a restore of the latest state, and stores its first holds.
+fn admit(model: &mut ModelState) -> (Recovery, RecoveryStep) {
+    let wanted = restore(json!({"timeline": "1"})).unwrap();
+    model.act(&model.next(&wanted, true).unwrap());
+
+    let first_holds = model.next(&wanted, true).unwrap();
+    model.act(&first_holds);
+    (wanted, first_holds)
+}
+
+#[test]
+fn restore_stops_corrupt_members_first_until_every_quorum_has_an_intact_member() {
+    let wanted = restore(json!({"timeline": "1"})).unwrap();
+    for members in 1..=7 {
+        for (corrupt, crash) in (0..=members).flat_map(|it| [(it, 0), (it, 3)]) {
+            let mut model = with_corrupt_members(members, corrupt);
+            let steps = model.run(&wanted, crash);
+            assert_eq!(model.cluster.len(), members);
+
+            let sizes: Vec<_> = stop_batches(&steps).iter().map(Vec::len).collect();
+            let largest_minority = members / 2;
+            let expected = if corrupt > largest_minority && corrupt < members {
+                let first = corrupt - largest_minority;
+                vec![first, members - first]
+            } else {
+                vec![members]
+            };
+            assert_eq!(sizes, expected, "{corrupt} of {members} are corrupt");
+        }
+    }
+}
+
+#[test]
+fn restore_waits_for_a_lagging_intact_member_until_the_stop_timeout() {
+    let mut model = with_corrupt_members(3, 2);
+    model.cluster.retain(|name| *name != member(2));
+    let (wanted, first_holds) = admit(&mut model);
+    assert_eq!(stop_batches(&[first_holds]), [["m-0"]]);
+    model.act(&model.next(&wanted, true).unwrap());
+
+    let waiting = model.next(&wanted, true).unwrap().to_string();
+    assert_eq!(waiting, "Waiting for a member with intact data to catch up");
+
+    let mut caught_up = model.clone();
+    caught_up.cluster.push(member(2));
+    let mut overdue = model;
+    overdue.seconds = wanted.stop_timeout.as_secs();
+    for model in [caught_up, overdue] {
+        let next = model.next(&wanted, true).unwrap();
+        assert_eq!(stop_batches(&[next]), [["m-1", "m-2"]]);
+    }
+}
+
+#[test]
+fn restore_stops_no_other_member_while_a_corrupt_one_may_run() {
+    let mut model = with_corrupt_members(3, 2);
+    let (wanted, _) = admit(&mut model);
+    model.resources_of(0).pod.as_mut().unwrap().deleting = true;
+
+    let waiting = model.next(&wanted, true).unwrap().to_string();
+    assert_eq!(waiting, "Waiting for the pods of m-0 to stop");
+
+    model.seconds = wanted.stop_timeout.as_secs();
+    let failure = RecoveryBlocker::NotStopped("m-0".to_owned());
+    assert_eq!(model.next(&wanted, true), Err(failure));
+}
+
+#[test]
+fn restore_waits_for_a_corrupt_member_whose_pod_was_terminating_before_its_hold() {
+    let mut model = with_corrupt_members(3, 2);
+    model.resources_of(0).pod.as_mut().unwrap().deleting = true;
+    let (wanted, _) = admit(&mut model);
+
+    let next = model.next(&wanted, true).unwrap();
+    assert!(matches!(next, RecoveryStep::Wait(_)), "{next}");
+}
+
+#[test]
+fn restore_keeps_the_quorum_if_a_corrupt_member_has_crashed() {
+    let mut model = with_corrupt_members(3, 2);
+    model.cluster.retain(|name| *name != member(1));
+
+    let (_, first_holds) = admit(&mut model);
+    assert_eq!(stop_batches(&[first_holds]), [["m-1"]]);
+}
+
+#[test]
+fn restore_stops_all_members_at_once_without_a_quorum() {
+    let mut model = with_corrupt_members(3, 2);
+    model.cluster.clear();
+
+    let (_, first_holds) = admit(&mut model);
+    assert_eq!(stop_batches(&[first_holds]), [["m-0", "m-1", "m-2"]]);
+}
+
 #[test]
 fn members_without_data_are_restored_without_an_undo() {
     let mut model = serving(&[MemberData::Nothing, MemberData::Nothing]);

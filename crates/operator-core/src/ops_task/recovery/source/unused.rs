@@ -85,7 +85,8 @@ pub(super) fn unused_copies(
 /// Lists the corrupt volumes that may have acknowledged writes which the `seed` of a restore task lacks.
 ///
 /// Every acknowledged write has reached a majority, and the seed has the most recent raft log of the members with intact data.
-/// The seed can therefore lack a write only if the members without intact data are a majority.
+/// The seed can therefore lack a write only if the members without intact data are a majority. The stop order
+/// prevents that if a scan has reported them in time, but no record proves afterwards that it has.
 pub(in crate::ops_task::recovery) fn unused_by_restore(
     cluster: &RecoveryCluster<'_>,
     seed: &MemberName,

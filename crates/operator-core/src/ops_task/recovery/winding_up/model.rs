@@ -119,6 +119,7 @@ impl ModelState {
             }),
             pvc: None,
             lost: None,
+            is_corrupt: false,
             instruction: member.instruction.clone(),
             report: member.report.clone(),
             version: None,
