@@ -90,7 +90,10 @@ impl Recovery {
                 // A terminating pod needs no deletion, and its successor may have started since the observation.
                 None if member.is_pod_terminating() => None,
                 None => member.pod_uid(),
-                Some(hold) if is_overdue && may_have_missed_hold(member, hold) => member.pod_uid(),
+                // The second hold names the pod, so there is never a third. It restarts the timeouts.
+                Some(_) if is_overdue && member.may_have_missed_hold(cluster.task) => {
+                    member.pod_uid()
+                }
                 Some(_) => continue,
             };
 
@@ -126,15 +129,6 @@ impl Recovery {
         let seed = select_seed(inputs, self.allow_data_loss)?;
         Ok(RecoveryStep::instruct(seed.member, seed.instruction))
     }
-}
-
-/// Returns whether the member's pod may have started etcd before the hold reached its Lease.
-///
-/// If the operator observed no pod or a terminating pod, the hold names no pod to delete. A new pod can read the Lease
-/// between that observation and the write of the hold. It then runs etcd and never reports. Such a member gets a second
-/// hold, which names its pod, so there is never a third. That hold [restarts the timeouts](RecoveryStep::restarts_timeouts).
-pub(super) fn may_have_missed_hold(member: &MemberResources, hold: &Instruction) -> bool {
-    hold.pod.is_none() && member.may_run_etcd() && !member.has_reported_data(&hold.task)
 }
 
 /// Every member must report, unless its volume is lost and its pod has not started: it then has neither data nor an etcd.

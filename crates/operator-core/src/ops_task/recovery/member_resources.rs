@@ -140,6 +140,15 @@ impl MemberResources {
         self.is_ordered_to_hold() && task.is_some_and(|task| self.has_reported_data(task))
     }
 
+    /// Returns whether the member's pod may have started etcd before the hold reached its Lease.
+    ///
+    /// If the operator observed no pod or a terminating pod, the hold names no pod to delete. A new pod can read the Lease
+    /// between that observation and the write of the hold. It then runs etcd and never reports.
+    pub(super) fn may_have_missed_hold(&self, task: &str) -> bool {
+        let names_no_pod = self.instruction_of(task).is_some_and(|it| it.pod.is_none());
+        names_no_pod && self.may_run_etcd() && !self.has_reported_data(task)
+    }
+
     /// Returns why the sidecar cannot use its volume.
     pub(super) fn disk_fault(&self, task: &str) -> Option<&str> {
         self.report_for(task)?.disk.as_deref()

@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::quorum::{is_majority, quorum};
 
-use super::holding::may_have_missed_hold;
 use super::{MemberResources, RecoveryCluster};
 
 /// Which of the members without a hold may stop.
@@ -67,6 +66,5 @@ pub(super) fn next_stop<'a>(cluster: &RecoveryCluster<'a>) -> NextStop<'a> {
 }
 
 fn may_run_despite_hold(member: &MemberResources, task: &str) -> bool {
-    let hold = member.instruction_of(task);
-    member.is_stopping(task) || hold.is_some_and(|hold| may_have_missed_hold(member, hold))
+    member.is_stopping(task) || member.may_have_missed_hold(task)
 }
