@@ -2,6 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream as Std;
+use std::sync::LazyLock;
 use std::time::Instant;
 
 use rcgen::{CertifiedKey, generate_simple_self_signed};
@@ -20,7 +21,7 @@ impl Service for Echo {
         let path = request.uri().path().to_owned();
         match path.as_str() {
             "/slow" => tokio::time::sleep(Duration::from_millis(300)).await,
-            "/large" => return text(StatusCode::OK, "x".repeat(LARGE)),
+            "/large" => return text(StatusCode::OK, LARGE_BODY.as_slice()),
             "/read" => match body(request, LARGE, TIMEOUT).await {
                 Ok(body) => return text(StatusCode::OK, body.len().to_string()),
                 Err(why) => return text(StatusCode::BAD_REQUEST, why.to_string()),
@@ -33,6 +34,8 @@ impl Service for Echo {
 
 const LARGE: usize = 4 << 20;
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Shared by all responses. A copy for each would occupy the runtime for as long as a blocked server would.
+static LARGE_BODY: LazyLock<Vec<u8>> = LazyLock::new(|| vec![b'x'; LARGE]);
 
 async fn start(
     certificates: Option<Certificates>,
