@@ -66,16 +66,11 @@ impl CorruptionInputs<'_> {
             (false, _) if self.report.backups.is_none() => Repair::Export,
             (false, false) => Repair::Restore {
                 timeline: current_timeline(leases),
-                // Only an intact member that catches up is certain to have the last writes of the others.
-                needs_write_stop: members > 1 && !self.has_ready_member_besides(&corrupt),
+                // The restore also continues if no intact member catches up, and a member that is ready now can still fail.
+                needs_write_stop: members > 1,
             },
             (false, true) => Repair::Unknown,
         }
-    }
-
-    fn has_ready_member_besides(&self, corrupt: &[String]) -> bool {
-        let mut members = self.report.members.iter();
-        members.any(|member| member.pod_ready == Some(true) && !corrupt.contains(&member.pod))
     }
 
     /// An upgrade that still retries its snapshot can halt before the repair has finished. A refused upgrade continues
