@@ -7,7 +7,7 @@ use druid_sidecar_core::recovery::{Instruction, Order};
 
 use super::source::select_seed;
 use super::step::Instructions;
-use super::stop_order::{NextStop, next_stop};
+use super::stop_order::members_to_keep;
 use super::{
     Decision, MemberResources, Recovery, RecoveryBlocker, RecoveryCluster, RecoveryInputs,
     RecoveryStep,
@@ -74,19 +74,15 @@ impl Recovery {
         let cluster = &inputs.cluster;
         let is_overdue = !inputs.within(self.stop_timeout);
 
-        let next_stop = self.restore.as_ref().map(|_| next_stop(cluster));
-        let may_stop = |name| match &next_stop {
-            None | Some(NextStop::All) => true,
-            Some(NextStop::Only(members)) => members.contains(name),
-            // A member that cannot catch up must not block the repair, and the result names the possible loss. A pod that
-            // does not stop fails the task, so the other members keep serving.
-            Some(NextStop::AfterCatchUp) => is_overdue && cluster.stopping_members().is_none(),
+        let kept = match self.restore {
+            Some(_) => members_to_keep(cluster, is_overdue),
+            None => Vec::new(),
         };
 
         let mut holds = Instructions::new();
         for (name, member) in cluster.resources {
             let pod_to_delete = match member.instruction_of(cluster.task) {
-                None if !may_stop(name) => continue,
+                None if kept.contains(&name) => continue,
                 // A terminating pod needs no deletion, and its successor may have started since the observation.
                 None if member.is_pod_terminating() => None,
                 None => member.pod_uid(),
