@@ -233,11 +233,7 @@ impl Cluster {
         let lease = ApiResource::erase::<Lease>(&());
         let namespace = &self.key.namespace;
 
-        // The queries of the members can change the resource versions: a relayed call writes to the Lease, and the wait for
-        // an unresponsive member can outlast a heartbeat.
-        let is_relayed = found.members.iter().any(|(_, it)| it.relay.is_some());
-        let is_recent = now().duration_since(found.leases_read_at) < RECENT_OBSERVATION;
-        let newer = if is_relayed || is_recent {
+        let newer = if found.may_use_newer_leases(now()) {
             let leases = self.apis.leases(&self.key).await;
             leases.map_err(|error| failed(&error))?
         } else {
@@ -383,6 +379,14 @@ pub(crate) struct Survivors {
 }
 
 impl Survivors {
+    /// Returns whether an instruction may take its precondition from a newer Lease. The queries of the members change the
+    /// resource versions: a relayed call always writes to the Lease, however long it takes, and the wait for an unresponsive
+    /// member can outlast a heartbeat. Any other observation keeps its resource versions, which fence a former leader.
+    fn may_use_newer_leases(&self, now: Timestamp) -> bool {
+        let is_relayed = self.members.iter().any(|(_, it)| it.relay.is_some());
+        is_relayed || now.duration_since(self.leases_read_at) < RECENT_OBSERVATION
+    }
+
     /// Records that neither route reaches a member. If its Lease is fresh, its pod counts as ready, so a recovery
     /// does not take its silence for quorum loss.
     pub(crate) fn note_unreachable(&mut self, member: &MemberName, why: &str) {
