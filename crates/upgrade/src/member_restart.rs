@@ -22,7 +22,7 @@ impl MemberRestart {
         self.failed.is_some()
     }
 
-    fn changes_version(&self) -> bool {
+    pub(super) fn changes_version(&self) -> bool {
         self.from.version != self.to.version
     }
 

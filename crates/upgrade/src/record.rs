@@ -249,6 +249,31 @@ impl Record {
         Direction::between(self.from.version, self.to.version)
     }
 
+    /// Whether the engine may have selected another version for the template or for a member. Once a version change has
+    /// passed its preflight, this holds until the attempt ends.
+    pub fn is_switching_version(&self) -> bool {
+        let is_unfinished_change = self.phase != Phase::Done && self.direction() != Direction::Same;
+        let may_have_begun = self.cleared.is_some() || self.touched;
+        let current = self.current.as_ref();
+
+        (is_unfinished_change && may_have_begun)
+            || current.is_some_and(MemberRestart::changes_version)
+    }
+
+    /// Returns the record in which the current same-version restart has the version that its image has turned out to
+    /// contain, or `None` if the record is unchanged. The engine would otherwise restart the member on the declared version,
+    /// without a preflight.
+    pub fn with_restart_on(&self, version: Version) -> Option<Self> {
+        let mut corrected = self.clone();
+        let restart = corrected.current.as_mut()?;
+        if restart.changes_version() || restart.to.version == version {
+            return None;
+        }
+
+        (restart.from.version, restart.to.version) = (version, version);
+        Some(corrected)
+    }
+
     /// Whether this attempt stays within the two versions on which an unfinished attempt has left members.
     pub fn continues_unfinished_attempt(&self) -> bool {
         let versions = [self.from.version, self.to.version];

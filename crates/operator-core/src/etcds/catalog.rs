@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::pinned_images::{PinnedImages, only};
 use super::releases::{Releases, template_image};
 use super::revisions::RevisionHistory;
-use super::selected_version::{selected_image, selected_version};
+use super::selected_version::{agreed_version, selected_image, selected_version};
 use crate::render::Images;
 
 /// All sources of etcd images for one Etcd.
@@ -79,15 +79,14 @@ impl<'a> Catalog<'a> {
             return revisions.last_known_version();
         };
         let image = selected_image(set)?;
-        let latest = running.iter().max().copied();
-        if self.custom == Some(image) && self.custom_version().is_none() {
-            // Only the members know the version of such an image.
-            let agreed = latest.filter(|latest| running.iter().all(|it| it == latest));
-            if agreed.is_some() {
-                return agreed;
-            }
+
+        // Only the members know the version of an image that declares none.
+        let is_undeclared = self.custom == Some(image) && self.custom_version().is_none();
+        if is_undeclared && let Some(agreed) = agreed_version(running) {
+            return Some(agreed);
         }
 
+        let latest = running.iter().max().copied();
         selected_version(set).or_else(|| self.inferred_version(set, revisions, latest))
     }
 

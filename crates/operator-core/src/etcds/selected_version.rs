@@ -47,6 +47,11 @@ pub fn version_in_selected_image(
         return None;
     }
 
+    agreed_version(running)
+}
+
+/// Returns the version that all answering members report, or `None` if they differ or none answers.
+pub(super) fn agreed_version(running: &[Version]) -> Option<Version> {
     let version = *running.first()?;
     running.iter().all(|it| *it == version).then_some(version)
 }

@@ -24,8 +24,8 @@ pub(crate) struct VersionEvidence {
     pub(crate) inherited_version: Option<Version>,
     /// Whether no member ever started, and the Etcd is to be created with another version.
     pub(crate) is_bootstrapping_again: bool,
-    /// The version that the members of a new Etcd reported when the reconcile started.
-    pub(crate) version_in_first_image: Option<Version>,
+    /// The version that the members reported for the template's image when the reconcile started.
+    pub(crate) reported_version: Option<Version>,
 }
 
 impl DesiredEtcd {

@@ -13,6 +13,9 @@ pub(crate) enum ReconcileError {
     Api(#[from] ApiError),
     #[error("the StatefulSet controller has not observed the latest pod template")]
     Behind,
+    /// The next reconcile plans with the version that the members report.
+    #[error("the image of the pod template contains another etcd version than it declares")]
+    VersionMislabeled,
     #[error(transparent)]
     Outdated(#[from] Outdated),
     #[error(transparent)]
@@ -59,6 +62,7 @@ impl ReconcileError {
             Self::State(_) => (Code::Get(Component::ConfigMap), "the operator's state"),
             Self::Api(_)
             | Self::Behind
+            | Self::VersionMislabeled
             | Self::Outdated(_)
             | Self::Json(_)
             | Self::Evicted(_)

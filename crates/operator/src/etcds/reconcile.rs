@@ -103,7 +103,9 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
             tracing::debug!(%error, namespace = key.namespace, name = key.name, "write conflict; retrying");
             Next::RequeueAfter(Duration::ZERO)
         }
-        Err(ReconcileError::Behind) => Next::RequeueAfter(Duration::from_millis(100)),
+        Err(ReconcileError::Behind | ReconcileError::VersionMislabeled) => {
+            Next::RequeueAfter(Duration::from_millis(100))
+        }
         Err(error) => {
             context.metrics.reconciled(true);
             tracing::warn!(%error, namespace = key.namespace, name = key.name, "reconcile failed");

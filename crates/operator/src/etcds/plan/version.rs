@@ -157,8 +157,9 @@ impl<'a> VersionInputs<'a> {
             None
         } else {
             let set = self.observed.objects.set.as_ref();
-            let reported = self.evidence.version_in_first_image;
-            reported.filter(|_| self.has_first_image()).or_else(|| {
+            let reported = self.evidence.reported_version;
+            let is_still_true = reported.is_some() && reported == self.reported_version();
+            reported.filter(|_| is_still_true).or_else(|| {
                 self.catalog()
                     .template_version(set, self.revisions, &self.running_versions())
             })
@@ -166,23 +167,20 @@ impl<'a> VersionInputs<'a> {
         in_template.or_else(|| self.predecessor_version().ok()?)
     }
 
-    /// The image of a new Etcd gets no image check, so its members take precedence over the version that it declares. If the
-    /// two differ, a request for the declared version leads to an ordinary version change, whose image check refuses the image.
-    pub(crate) fn version_in_first_image(&self) -> Option<Version> {
-        if !self.has_first_image() {
+    /// Returns the version that the members report for the template's image. It takes precedence over the version that the
+    /// image declares, because the image of a new Etcd gets no image check. If the two differ, a request for the declared
+    /// version leads to an ordinary version change, whose image check refuses the image.
+    pub(crate) fn reported_version(&self) -> Option<Version> {
+        // The engine verifies the members of a version change itself, and reverts one that reports another version. A
+        // takeover keeps the version that it has found, so that it restarts no member.
+        let is_switching = self.record().is_some_and(|it| it.is_switching_version());
+        if is_switching || self.state.taken_over_version.is_some() {
             return None;
         }
 
         let objects = &self.observed.objects;
         let pods: Vec<_> = objects.pods.values().collect();
         version_in_selected_image(objects.set.as_ref()?, &pods, &self.running_versions())
-    }
-
-    /// From the first update on, only the engine changes the version, and it verifies each member itself. A takeover keeps
-    /// the version that it has found, so that it restarts no member.
-    fn has_first_image(&self) -> bool {
-        let has_updated = self.record().is_some_and(|record| record.attempt > 0);
-        !has_updated && self.state.taken_over_version.is_none()
     }
 
     /// Returns the engine's latest record. Versions do not depend on its template hashes, which older records lack.
@@ -243,6 +241,13 @@ impl<'a> VersionInputs<'a> {
 /// Returns the version in the pod template. Only the engine changes it once members have started.
 pub(crate) fn template_version(view: &EtcdView<'_>) -> Version {
     VersionInputs::from_view(view).template_version()
+}
+
+/// Returns whether the members have reported another version since the reconcile was planned. The engine must not act on
+/// that observation, because the version is no longer corrected once a version change has begun.
+pub(crate) fn is_template_mislabeled(view: &EtcdView<'_>) -> bool {
+    let reported = VersionInputs::from_view(view).reported_version();
+    reported.is_some_and(|version| version != view.template.version)
 }
 
 /// Returns the final target, which can be several upgrades away.

@@ -5,6 +5,7 @@ use druid_operator_core::etcds::pruning::Pruning;
 use druid_operator_core::etcds::{EffectiveSpec, has_approval_expired, registered_members};
 use druid_operator_core::render::SpecError;
 use druid_operator_core::status::operation::Failure;
+use druid_upgrade::etcd::version::Version;
 use druid_upgrade::problem::Diagnostic as _;
 
 use super::replicas::ReplicaStep;
@@ -95,12 +96,12 @@ pub(crate) async fn observe_and_plan<'a>(
     let template = versions.current_template()?;
     let version = template.version;
     let evidence = versions.evidence;
-    if let Some(version) = evidence.version_in_first_image {
-        revisions.correct_version(version);
-    }
 
     let (desired, etcd) = DesiredEtcd::split(*effective, host_paths, evidence);
     let mut writer = StateWriter::new(context, key, writer_cache, store, etcd, revisions, template);
+    if let Some(version) = evidence.reported_version {
+        stage_reported_version(&mut writer, &desired, &observer, version);
+    }
     if is_takeover {
         writer.stage(StateChange::TakenOverVersion(version));
     }
@@ -114,6 +115,23 @@ pub(crate) async fn observe_and_plan<'a>(
         writer,
         result,
     })
+}
+
+/// Replaces the version that the template's image declares in the revisions and in the engine's record.
+fn stage_reported_version(
+    writer: &mut StateWriter<'_>,
+    desired: &DesiredEtcd,
+    observer: &Observer<'_>,
+    version: Version,
+) {
+    let mut revisions = writer.view(desired, observer).revisions.clone();
+    revisions.correct_version(version);
+    writer.stage(StateChange::Revisions(revisions));
+
+    let record = writer.view(desired, observer).current_record().ok();
+    if let Some(corrected) = record.and_then(|record| record.with_restart_on(version)) {
+        writer.stage(StateChange::UpgradeRecord(&corrected));
+    }
 }
 
 /// A new Etcd does not start without its pruned fields, because a clone would be empty and backups unencrypted.
@@ -147,7 +165,7 @@ async fn with_evidence<'a>(
             .rendered_by_etcd_druid(set, &config);
     }
 
-    inputs.evidence.version_in_first_image = inputs.version_in_first_image();
+    inputs.evidence.reported_version = inputs.reported_version();
 
     if inputs.may_bootstrap_again() {
         let leases = apis.leases(key).await?;

@@ -3,7 +3,7 @@
 use druid_api::names;
 use druid_operator_core::etcds::{BASE, NEXT};
 use druid_upgrade::etcd::version::Version;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::super::ImageAction::{Base, Custom, Mirror, Next};
 use super::super::{Action, ETCDS, Node, Simulation};
@@ -21,7 +21,7 @@ impl Simulation {
         self.versions(ETCDS[of].0)
     }
 
-    fn etcd_image(&self, pod: &str) -> serde_json::Value {
+    fn etcd_image(&self, pod: &str) -> Value {
         self.get("pods", pod)["spec"]["containers"][0]["image"].take()
     }
 }
@@ -216,36 +216,112 @@ fn a_mistyped_version_in_a_new_etcd_can_be_corrected() {
     });
 }
 
+/// The version that an image declares, the version that it contains, and the version of the image that replaces it.
+const MISLABELED: [(&str, &str, Version); 4] = [
+    ("3.5.27", "3.5.30", PATCH),
+    ("3.5.27", "3.5.26", NEXT),
+    ("3.5.27", "3.4.34", NEXT),
+    ("3.5.34", "3.6.15", Version::new(3, 5, 34)),
+];
+
+impl Simulation {
+    fn edit_new_etcd(&self, edit: impl FnOnce(&mut Value)) {
+        let server = &mut self.cluster().server;
+        server.edit("etcds", "c", self.now, |it| edit(&mut it["spec"]));
+    }
+
+    fn create_mislabeled(&self, declared: &str, running: &str) {
+        let image = format!("custom:{declared}-contains-{running}");
+        self.create("c", json!({ "replicas": 3, "etcd": { "image": image } }));
+
+        let backup = self.get("etcds", "a")["spec"]["backup"].take();
+        self.edit_new_etcd(|spec| spec["backup"] = backup);
+    }
+
+    async fn assert_reported_and_correctable(&mut self, running: &str, corrected: Version) {
+        let upgrade = self.get("etcds", "c")["status"]["upgrade"].take();
+        for revision in upgrade["revisions"].as_array().unwrap() {
+            assert_eq!(revision["version"], running, "{upgrade}");
+        }
+        assert_eq!(
+            self.upgrade_state("c"),
+            "Refused ImageUnusable",
+            "{upgrade}"
+        );
+
+        self.edit_new_etcd(|spec| spec["etcd"]["image"] = json!(format!("custom:{corrected}")));
+        self.wait(60).await;
+
+        let status = self.get("etcds", "c")["status"].take();
+        assert_eq!(self.versions("c"), [corrected; 3], "{status}");
+        assert_eq!(self.operation("c")["state"], "Succeeded", "{status}");
+    }
+}
+
 #[test]
 fn a_new_etcd_has_the_version_that_its_image_contains_and_can_be_corrected() {
-    for (declared, running, corrected) in [
-        ("3.5.27", "3.5.30", PATCH),
-        ("3.5.27", "3.5.26", NEXT),
-        ("3.5.27", "3.4.34", NEXT),
-        ("3.5.34", "3.6.15", Version::new(3, 5, 34)),
-    ] {
+    for (declared, running, corrected) in MISLABELED {
         case(true, async |it| {
-            let image = format!("custom:{declared}-contains-{running}");
-            it.create("c", json!({ "replicas": 3, "etcd": { "image": image } }));
-            let backup = it.get("etcds", "a")["spec"]["backup"].take();
-            it.cluster().server.edit("etcds", "c", it.now, |it| {
-                it["spec"]["backup"] = backup;
-            });
-
+            it.create_mislabeled(declared, running);
             it.wait(20).await;
-            let upgrade = it.get("etcds", "c")["status"]["upgrade"].take();
-            assert_eq!(upgrade["revisions"][0]["version"], running, "{upgrade}");
-            assert_eq!(it.upgrade_state("c"), "Refused ImageUnusable", "{upgrade}");
 
-            it.cluster().server.edit("etcds", "c", it.now, |it| {
-                it["spec"]["etcd"]["image"] = json!(format!("custom:{corrected}"));
-            });
-            it.wait(60).await;
-            let status = it.get("etcds", "c")["status"].take();
-            assert_eq!(it.versions("c"), [corrected; 3], "{status}");
-            assert_eq!(it.operation("c")["state"], "Succeeded", "{status}");
+            it.assert_reported_and_correctable(running, corrected).await;
         });
     }
+}
+
+#[test]
+fn an_update_before_the_members_start_does_not_hide_a_mislabeled_image() {
+    for (declared, running, corrected) in MISLABELED {
+        case(true, async |it| {
+            it.perform(Action::SlowVolumes(30));
+            it.create_mislabeled(declared, running);
+            it.wait(5).await;
+
+            it.edit_new_etcd(|spec| spec["etcd"]["quota"] = json!("3Gi"));
+            it.wait(5).await;
+            assert!(it.versions("c").is_empty());
+            let upgrade = it.get("etcds", "c")["status"]["upgrade"].take();
+            assert_eq!(upgrade["record"]["attempt"], 1, "{upgrade}");
+
+            it.wait(60).await;
+            it.assert_reported_and_correctable(running, corrected).await;
+        });
+    }
+}
+
+#[test]
+fn a_mislabeled_image_is_found_through_the_relay_before_an_update_continues() {
+    for (declared, running, corrected) in MISLABELED {
+        case(true, async |it| {
+            it.perform(Action::BlockNetwork);
+            it.create_mislabeled(declared, running);
+            it.wait(20).await;
+
+            it.edit_new_etcd(|spec| spec["etcd"]["quota"] = json!("3Gi"));
+            it.wait(30).await;
+
+            it.assert_reported_and_correctable(running, corrected).await;
+        });
+    }
+}
+
+#[test]
+fn without_a_check_a_mislabeled_image_causes_no_restart_loop() {
+    case(true, async |it| {
+        it.perform(Action::Node(Node::RunsNoJob));
+        it.create_mislabeled("3.5.27", "3.5.26");
+        it.wait(60).await;
+
+        let status = it.get("etcds", "c")["status"].take();
+        assert_eq!(it.upgrade_state("c"), "Blocked StaysDown", "{status}");
+        assert_eq!(it.versions("c"), [Version::new(3, 5, 26); 3]);
+
+        let (members, set) = (it.members("c"), it.get("statefulsets", "c"));
+        it.wait(60).await;
+        assert_eq!(it.members("c"), members);
+        assert_eq!(it.get("statefulsets", "c"), set);
+    });
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The simulated image registry. The tag of a simulated image is the version that it declares, optionally followed by a
 //! defect: `-missing`, `-crashes`, or `-contains-VERSION`.
 
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use druid_operator_core::etcds::{BASE, NEXT};
@@ -21,6 +22,8 @@ pub(in super::super) struct Registry {
     pub(in super::super) is_repaired: bool,
     /// An etcd image that a controller sets in each new member pod, in place of any image of the next version.
     pub(in super::super) enforced_image: Option<&'static str>,
+    /// The etcd image in the first template of each Etcd.
+    first_images: BTreeMap<String, Value>,
 }
 
 impl Registry {
@@ -68,12 +71,14 @@ impl FakeCluster {
         let is_unusable = self.registry.lacks(image) || image.to_string().contains("-contains-");
 
         // The image with which an Etcd was created has had no check.
-        let first_pod = self.server.get("pods", &format!("{etcd}-0"));
-        let is_in_use =
-            first_pod.is_some_and(|pod| pod["spec"]["containers"][0]["image"] == *image);
+        let first_images = &mut self.registry.first_images;
+        let is_first = first_images
+            .entry(etcd.to_owned())
+            .or_insert_with(|| image.clone())
+            == image;
         let could_be_checked = self.node != super::Node::RunsNoJob && !self.listed(etcd).is_empty();
 
-        if is_unusable && !is_in_use && could_be_checked {
+        if is_unusable && !is_first && could_be_checked {
             self.breaks(format!(
                 "the template of {etcd} has the unusable image {image}"
             ));

@@ -30,6 +30,7 @@ use crate::etcds::plan::images::{image_check, image_to_pin, unverified_images};
 use crate::etcds::plan::progress::{UpdateResult, refusal};
 use crate::etcds::plan::render::rendered;
 use crate::etcds::plan::update::write_gap_to_continue;
+use crate::etcds::plan::version::is_template_mislabeled;
 use crate::etcds::report::outcome::unapproved_message;
 use crate::etcds::state::StoredGrant;
 use crate::etcds::writer::{StateChange, StateWriter};
@@ -64,6 +65,9 @@ impl Platform for PodPlatform<'_, '_> {
         } = self.step;
         let apis = &context.apis;
         self.observer.observe_for_decision(&desired.spec).await?;
+        if is_template_mislabeled(&self.view()) {
+            return Err(ReconcileError::VersionMislabeled);
+        }
         self.writer.stage_update_revision(desired, self.observer);
 
         let snapshot = observe_snapshot(
