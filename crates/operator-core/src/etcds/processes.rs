@@ -30,6 +30,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodSpec};
 
 use super::in_place::{Patched, statuses};
+use super::pinned_images::is_same_name;
 use crate::pods::condition_if;
 
 /// The name of the etcd container.
@@ -247,6 +248,16 @@ pub fn manually_changed_template(
     })
 }
 
+/// Returns whether the pod's etcd container was started from `image`. After an edit of the pod, the previous container
+/// responds until kubelet stops it. The status alone is not enough, because it can show another tag of the same image.
+pub(super) fn runs_etcd_image(pod: &Pod, image: &str) -> bool {
+    let specified = pod.spec.as_ref().and_then(etcd_image);
+    let is_specified = specified.is_some_and(|it| is_same_name(it, image));
+    let is_in_status = etcd_status(pod).is_some_and(|it| is_same_name(&it.image, image));
+
+    is_specified && (is_in_status || !may_have_been_edited(pod))
+}
+
 /// Returns whether the etcd container may have had another image before. Pods have a generation from Kubernetes 1.33
 /// on. Before that, only the restart that an edit causes is visible.
 fn may_have_been_edited(pod: &Pod) -> bool {
@@ -261,7 +272,7 @@ fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
-pub(super) fn etcd_image(spec: &PodSpec) -> Option<&str> {
+fn etcd_image(spec: &PodSpec) -> Option<&str> {
     let mut containers = spec.containers.iter();
     let etcd = containers.find(|container| container.name == ETCD)?;
     etcd.image.as_deref()

@@ -10,8 +10,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::current_revision::is_on_delete;
-use super::pinned_images::is_same_name;
-use super::processes::etcd_image;
+use super::processes::runs_etcd_image;
 use super::releases::template_image;
 
 /// Adds the version and its image to a rendered StatefulSet.
@@ -39,10 +38,7 @@ pub fn version_in_selected_image(
     running: &[Version],
 ) -> Option<Version> {
     let selected = own_annotation(set, ETCD_IMAGE)?;
-    let runs_selected = |pod: &&Pod| {
-        let image = pod.spec.as_ref().and_then(etcd_image);
-        image.is_some_and(|image| is_same_name(image, selected))
-    };
+    let runs_selected = |pod: &&Pod| runs_etcd_image(pod, selected);
     if running.len() != pods.len() || !pods.iter().all(runs_selected) {
         return None;
     }
@@ -63,4 +59,35 @@ fn own_annotation<'a>(set: &'a StatefulSet, name: &str) -> Option<&'a str> {
         return None;
     }
     annotation(&set.metadata, name).map(String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn previous_container_of_an_edited_pod_is_no_evidence() {
+        let (declared, reported) = (Version::new(3, 5, 27), Version::new(3, 4, 34));
+        let set = json!({ "spec": { "updateStrategy": { "type": "OnDelete" } } });
+        let mut set: StatefulSet = from_value(set).unwrap();
+        store_selected_version(&mut set, declared, "etcd:selected");
+
+        for (generation, in_status, expected) in [
+            (1, "etcd:another-tag", Some(reported)),
+            (3, "mirror/etcd:selected", Some(reported)),
+            (3, "etcd:manual", None),
+        ] {
+            let pod = json!({
+                "metadata": { "generation": generation },
+                "spec": { "containers": [{ "name": "etcd", "image": "etcd:selected" }] },
+                "status": { "containerStatuses": [{ "name": "etcd", "image": in_status }] },
+            });
+            let pod: Pod = from_value(pod).unwrap();
+
+            let found = version_in_selected_image(&set, &[&pod], &[reported]);
+            assert_eq!(found, expected, "{in_status}");
+        }
+    }
 }
