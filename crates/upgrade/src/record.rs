@@ -252,26 +252,33 @@ impl Record {
     /// Whether the engine may have selected another version for the template or for a member. Once a version change has
     /// passed its preflight, this holds until the attempt ends.
     pub fn is_switching_version(&self) -> bool {
-        let is_unfinished_change = self.phase != Phase::Done && self.direction() != Direction::Same;
         let may_have_begun = self.cleared.is_some() || self.touched;
         let current = self.current.as_ref();
 
-        (is_unfinished_change && may_have_begun)
+        (self.is_unfinished_version_change() && may_have_begun)
             || current.is_some_and(MemberRestart::changes_version)
     }
 
-    /// Returns the record in which the current same-version restart has the version that its image has turned out to
-    /// contain, or `None` if the record is unchanged. The engine would otherwise restart the member on the declared version,
-    /// without a preflight.
-    pub fn with_restart_on(&self, version: Version) -> Option<Self> {
+    /// Returns the record after all members have reported `version`, or `None` if it is unchanged. The record may have the
+    /// version that a mislabeled image declares. Applies only while the engine is not switching versions.
+    pub fn with_reported_version(&self, version: Version) -> Option<Self> {
         let mut corrected = self.clone();
-        let restart = corrected.current.as_mut()?;
-        if restart.changes_version() || restart.to.version == version {
-            return None;
+
+        // The direction decides whether a snapshot is required, and a revert returns to this version.
+        if self.is_unfinished_version_change() && self.to.version != version {
+            corrected.from.version = version;
         }
 
-        (restart.from.version, restart.to.version) = (version, version);
-        Some(corrected)
+        // The engine would otherwise restart this member on the declared version, without a preflight.
+        if let Some(restart) = &mut corrected.current {
+            (restart.from.version, restart.to.version) = (version, version);
+        }
+
+        (corrected != *self).then_some(corrected)
+    }
+
+    fn is_unfinished_version_change(&self) -> bool {
+        self.phase != Phase::Done && self.direction() != Direction::Same
     }
 
     /// Whether this attempt stays within the two versions on which an unfinished attempt has left members.

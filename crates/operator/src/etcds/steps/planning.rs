@@ -129,7 +129,7 @@ fn stage_reported_version(
     writer.stage(StateChange::Revisions(revisions));
 
     let record = writer.view(desired, observer).current_record().ok();
-    if let Some(corrected) = record.and_then(|record| record.with_restart_on(version)) {
+    if let Some(corrected) = record.and_then(|record| record.with_reported_version(version)) {
         writer.stage(StateChange::UpgradeRecord(&corrected));
     }
 }

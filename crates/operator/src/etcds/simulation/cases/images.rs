@@ -291,6 +291,26 @@ fn an_update_before_the_members_start_does_not_hide_a_mislabeled_image() {
 }
 
 #[test]
+fn a_version_change_before_the_members_start_takes_its_direction_from_them() {
+    case(true, async |it| {
+        it.perform(Action::SlowVolumes(30));
+        it.create_mislabeled("3.5.34", "3.4.34");
+        it.wait(5).await;
+
+        it.edit_new_etcd(|spec| spec["etcd"]["image"] = json!("custom:3.5.27"));
+        it.wait(5).await;
+        let upgrade = it.get("etcds", "c")["status"]["upgrade"].take();
+        assert_eq!(upgrade["direction"], "Rollback", "{upgrade}");
+
+        it.wait(90).await;
+        let upgrade = it.get("etcds", "c")["status"]["upgrade"].take();
+        assert_eq!(upgrade["direction"], "Upgrade", "{upgrade}");
+        assert_eq!(it.cluster().reads.len(), 1, "a snapshot was verified");
+        assert_eq!(it.versions("c"), [NEXT; 3]);
+    });
+}
+
+#[test]
 fn a_mislabeled_image_is_found_through_the_relay_before_an_update_continues() {
     for (declared, running, corrected) in MISLABELED {
         case(true, async |it| {
