@@ -227,15 +227,20 @@ fn restore_of_a_corrupt_majority_lets_the_intact_member_catch_up() {
         .cloned()
         .collect();
     corrupt_and_scan(&ns, &corrupt);
+
+    // The first step is the write stop, which has no command. The writer ignores it, so the stop order must save its writes.
     let commands = remedy(&shell, &corrupt[0]);
-    assert_eq!(commands.len(), 1, "{commands:?}");
+    let [write_stop, restore] = commands.as_slice() else {
+        panic!("{commands:?}");
+    };
+    assert_eq!(write_stop, "");
 
     ns.signal_etcd(intact, Signal::SIGSTOP);
     ns.await_unready(intact);
     writer.await_more();
 
     std::thread::scope(|scope| {
-        scope.spawn(|| shell.run(&commands[0], 0));
+        scope.spawn(|| shell.run(restore, 0));
 
         eventually("a corrupt member has stopped", || {
             let pods = ns.pods("main");
