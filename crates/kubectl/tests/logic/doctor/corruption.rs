@@ -19,6 +19,10 @@ fn corruption() -> ScanReport {
 
 /// Returns the report on `etcd`, whose first members are corrupt.
 fn diagnose_with(etcd: Value, corrupt: &[ScanReport]) -> Report {
+    diagnose(&inputs_with(etcd, corrupt), now())
+}
+
+fn inputs_with(etcd: Value, corrupt: &[ScanReport]) -> DoctorInputs {
     let mut leases = leases([3, 5, 8], 41);
     let standing = json!({ "timeline": "2-9f3c01ab", "reason": "Restore" });
     leases[0]["metadata"]["annotations"][STANDING] = json!(standing.to_string());
@@ -30,12 +34,11 @@ fn diagnose_with(etcd: Value, corrupt: &[ScanReport]) -> Report {
         annotate(&mut leases[ordinal], &ScanReport::patch(Some(&report)));
     }
 
-    let seen = DoctorInputs {
+    DoctorInputs {
         etcd: EtcdObject::from(etcd),
         leases: found(leases),
         ..healthy()
-    };
-    diagnose(&seen, now())
+    }
 }
 
 /// Returns the command of each step, or its text if it has no command.
@@ -89,11 +92,19 @@ fn single_member_is_restored_and_its_halted_upgrade_is_resumed() {
 
 #[test]
 fn writes_stop_first_if_the_restore_could_lose_them() {
-    let report = diagnose_with(etcd(), &[corruption(), corruption()]);
+    let with_intact_member = inputs_with(etcd(), &[corruption(), corruption()]);
+    let all_corrupt = inputs_with(etcd(), &[corruption(), corruption(), corruption()]);
+    let intact_member_down = DoctorInputs {
+        pods: found(json!([pod(0), pod(1), crashing(2)])),
+        ..inputs_with(etcd(), &[corruption(), corruption()])
+    };
+    for seen in [with_intact_member, all_corrupt, intact_member_down] {
+        let report = diagnose(&seen, now());
 
-    let steps = steps(&report);
-    assert!(steps[0].starts_with("stop the clients"), "{steps:?}");
-    assert_eq!(steps[1..], [RESTORE]);
+        let steps = steps(&report);
+        assert!(steps[0].starts_with("stop the clients"), "{steps:?}");
+        assert_eq!(steps[1..], [RESTORE]);
+    }
 }
 
 #[test]
