@@ -277,7 +277,8 @@ impl Record {
         (corrected != *self).then_some(corrected)
     }
 
-    fn is_unfinished_version_change(&self) -> bool {
+    /// Whether this attempt is an upgrade or a rollback that is not done.
+    pub fn is_unfinished_version_change(&self) -> bool {
         self.phase != Phase::Done && self.direction() != Direction::Same
     }
 

@@ -9,10 +9,10 @@ use druid_operator_core::etcds::{
 use druid_operator_core::render::{Spec, SpecError};
 use druid_operator_core::rollout::{Permit, Turn};
 use druid_operator_core::spec_approval::is_reconcile_requested;
+use druid_upgrade::Record;
 use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
-use druid_upgrade::etcd::version::{Direction, Version};
+use druid_upgrade::etcd::version::Version;
 use druid_upgrade::problem::Diagnostic as _;
-use druid_upgrade::{Phase, Record};
 
 use crate::etcds::ControllerSettings;
 use crate::etcds::desired::VersionEvidence;
@@ -157,6 +157,8 @@ impl<'a> VersionInputs<'a> {
             None
         } else {
             let set = self.observed.objects.set.as_ref();
+
+            // The engine can change the version within a reconcile, which outdates the report from its start.
             let reported = self.evidence.reported_version;
             let is_still_true = reported.is_some() && reported == self.reported_version();
             reported.filter(|_| is_still_true).or_else(|| {
@@ -293,7 +295,7 @@ pub(crate) fn pending_version(view: &EtcdView<'_>) -> Option<Version> {
 
 /// Returns whether an approved version change is unfinished and is not waiting for its turn in a rollout.
 pub(crate) fn is_changing_version(view: &EtcdView<'_>) -> bool {
-    let is_unfinished = |it: Record| it.phase != Phase::Done && it.direction() != Direction::Same;
+    let is_unfinished = |it: Record| it.is_unfinished_version_change();
     let differs = template_version(view) != target_version(view);
     view.spec().running() > 0
         && pending_version(view).is_none()

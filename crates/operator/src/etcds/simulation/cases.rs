@@ -677,6 +677,13 @@ fn a_queued_upgrade_causes_few_requests() {
 }
 
 impl Simulation {
+    /// Edits the spec of the Etcd `c`, which a case has created.
+    fn edit_new_etcd(&self, edit: impl FnOnce(&mut Value)) {
+        self.cluster()
+            .server
+            .edit("etcds", "c", self.now, |it| edit(&mut it["spec"]));
+    }
+
     fn create(&self, name: &str, mut spec: Value) {
         (spec["labels"], spec["backup"]) = (json!({}), json!({}));
         let object = json!({ "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd", "metadata": {}, "spec": spec });

@@ -35,12 +35,6 @@ impl Simulation {
         );
     }
 
-    fn edit_clone(&self, edit: impl FnOnce(&mut Value)) {
-        self.cluster()
-            .server
-            .edit("etcds", "c", self.now, |it| edit(&mut it["spec"]));
-    }
-
     fn annotate_lease(&self, name: &str, value: &str) {
         self.cluster().server.edit("leases", "c-0", self.now, |it| {
             it["metadata"]["annotations"][name] = json!(value);
@@ -142,7 +136,7 @@ fn a_clone_is_ready_only_at_its_size_and_never_uses_the_source_again() {
             );
 
             let before = it.members("c");
-            it.edit_clone(|spec| spec["bootstrap"] = Value::Null);
+            it.edit_new_etcd(|spec| spec["bootstrap"] = Value::Null);
             it.wait(30).await;
             assert_eq!(
                 (it.members("c"), it.errors("c")),
@@ -185,13 +179,13 @@ fn a_refused_restore_is_reported_and_can_be_corrected() {
         assert_eq!(it.count_events("revision 999"), 1);
         it.assert_no_writes().await;
 
-        it.edit_clone(|spec| spec["bootstrap"] = Value::Null);
+        it.edit_new_etcd(|spec| spec["bootstrap"] = Value::Null);
         it.wait(5).await;
         assert!(it.errors("c").contains("was removed") && it.uses_source("c"));
 
         // The simulation gives every pod data, but this member has none.
         it.cluster().data.remove("c-0");
-        it.edit_clone(|spec| {
+        it.edit_new_etcd(|spec| {
             spec["bootstrap"] = bootstrap();
             spec["upgrade"]["enabled"] = json!(true);
         });
@@ -219,7 +213,7 @@ fn a_future_time_is_refused_before_anything_is_created() {
         assert!(errors.contains("2099"), "{errors}");
         assert_eq!(it.cluster().server.objects.len(), before);
         it.assert_no_writes().await;
-        it.edit_clone(|spec| spec["bootstrap"] = bootstrap());
+        it.edit_new_etcd(|spec| spec["bootstrap"] = bootstrap());
         it.await_clone(3).await;
     });
 }

@@ -225,11 +225,6 @@ const MISLABELED: [(&str, &str, Version); 4] = [
 ];
 
 impl Simulation {
-    fn edit_new_etcd(&self, edit: impl FnOnce(&mut Value)) {
-        let server = &mut self.cluster().server;
-        server.edit("etcds", "c", self.now, |it| edit(&mut it["spec"]));
-    }
-
     fn create_mislabeled(&self, declared: &str, running: &str) {
         let image = format!("custom:{declared}-contains-{running}");
         self.create("c", json!({ "replicas": 3, "etcd": { "image": image } }));
