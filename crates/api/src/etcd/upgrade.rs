@@ -43,8 +43,15 @@ pub struct Upgrade {
 pub struct UpgradeStatus {
     /// etcd version at the start of the attempt.
     pub from: Option<String>,
-    /// Target etcd version.
+    /// etcd version at the end of the attempt.
     pub to: Option<String>,
+    /// etcd version that the Etcd is to run in the end. It can be several attempts away.
+    pub target_version: Option<String>,
+    /// The versions that the members still have to reach, one per attempt, ending with `targetVersion`. Unset if no
+    /// version change is outstanding.
+    pub path: Option<Vec<String>>,
+    /// The etcd versions that have an image in the operator's image vector, in ascending order.
+    pub available_versions: Option<Vec<String>>,
     /// Type of the change: `Upgrade`, `Rollback`, or `Roll` (a rolling update on the same version).
     pub direction: Option<String>,
     /// Current phase: `Preflight`, `Snapshot`, `Rolling`, `Finalizing`, `Succeeded`, `PuttingBack` (reverting a
@@ -93,6 +100,8 @@ pub struct UpgradeStatus {
 pub struct UpgradeHistory {
     /// The target version of the last upgrade that restarted a member. A rollback clears it.
     pub upgraded_to: Option<String>,
+    /// The version at the start of that upgrade.
+    pub upgraded_from: Option<String>,
     /// When that upgrade started to restart members. Set only until the upgrade succeeds.
     pub started_at: Option<Time>,
     /// When that upgrade succeeded.

@@ -102,6 +102,9 @@ impl Progress {
         let UpgradeStatus {
             from,
             to,
+            target_version: _,
+            path: _,
+            available_versions: _,
             direction,
             phase,
             reason,
