@@ -4,7 +4,6 @@
 //! Three larger decisions have their own modules: [`crate::render`] produces the objects, [`druid_upgrade`]
 //! selects the next member to restart, and [`crate::status`] computes the status.
 
-mod approval;
 pub mod bootstrap;
 pub mod budget;
 mod catalog;
@@ -37,14 +36,13 @@ mod selected_version;
 pub mod sharing;
 mod snapshot;
 pub mod state;
-mod target;
 mod template_hash;
 mod upgrade_slots;
+pub mod version;
 pub mod volume_check;
 
 pub use super::images::{BASE, NEXT};
 pub use super::pods::{has_address, is_new, ready};
-pub use approval::{Approval, TargetInputs, VersionTarget, has_approval_expired};
 pub use catalog::{Catalog, NoImage};
 pub use conflicts::Conflicts;
 pub use connection::{ClientTls, Connection, SidecarConnection, connection, sidecar_connection};
@@ -65,7 +63,7 @@ pub use releases::{Releases, UnknownRelease, template_image};
 pub use revisions::{MemberTemplate, RevisionHistory};
 pub use roll_plan::{ReadinessUpdate, RollInputs, RollPlan, needs_spec_now};
 pub use scale_out::{DeferredScaleOut, Placement, ScaleOutInputs, defer_scale_out, is_scheduled};
-pub use selected_version::{selected_image, store_selected_version, version_in_selected_image};
+pub use selected_version::{selected_image, store_selected_version};
 pub use snapshot::{
     SNAPSHOT_TASK_TTL_SECONDS, snapshot_task, snapshot_timeout, snapshot_work, task_name,
     with_snapshot_timeout,

@@ -47,6 +47,11 @@ impl Releases {
         [Release::Base, Release::Next].into_iter().chain(later)
     }
 
+    /// Returns the versions of all entries in ascending order.
+    pub fn versions(&self) -> Vec<Version> {
+        self.all().map(|release| self.of(release).0).collect()
+    }
+
     /// Returns the version and images of an entry.
     pub fn of(&self, release: Release) -> &(Version, Images) {
         match release {

@@ -32,7 +32,7 @@ pub fn selected_image(set: &StatefulSet) -> Option<&str> {
 
 /// Returns the version that the stored image contains, if all pods run that image and their members agree. `running` has the
 /// version of each member that answers.
-pub fn version_in_selected_image(
+pub(super) fn version_in_selected_image(
     set: &StatefulSet,
     pods: &[&Pod],
     running: &[Version],

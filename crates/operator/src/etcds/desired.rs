@@ -2,8 +2,8 @@
 
 use druid_api::Etcd;
 use druid_operator_core::etcds::EffectiveSpec;
+use druid_operator_core::etcds::version::VersionEvidence;
 use druid_operator_core::render::{HostPaths, Spec, SpecError};
-use druid_upgrade::etcd::version::Version;
 
 /// The result of planning. The fields of [`EffectiveSpec`] keep their meaning.
 pub(crate) struct DesiredEtcd {
@@ -15,17 +15,6 @@ pub(crate) struct DesiredEtcd {
     /// The host paths that the pods may mount. Those in Secrets are known only to the sync and to later steps.
     pub(crate) host_paths: HostPaths,
     pub(crate) evidence: VersionEvidence,
-}
-
-/// Evidence about the etcd version that takes additional requests to find.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct VersionEvidence {
-    /// During a takeover, the etcd version that etcd-druid's objects show.
-    pub(crate) inherited_version: Option<Version>,
-    /// Whether no member ever started, and the Etcd is to be created with another version.
-    pub(crate) is_bootstrapping_again: bool,
-    /// The version that the members reported for the template's image when the reconcile started.
-    pub(crate) reported_version: Option<Version>,
 }
 
 impl DesiredEtcd {

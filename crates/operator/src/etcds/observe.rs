@@ -11,4 +11,5 @@ pub(super) mod pruning;
 mod pvcs;
 pub(super) mod source;
 pub(super) mod tasks;
+pub(super) mod versions;
 pub(super) mod view;

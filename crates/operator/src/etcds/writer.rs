@@ -12,6 +12,7 @@ pub(super) mod unreadable;
 pub(super) mod without_observation;
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 
 use druid_api::Etcd;
 use druid_common::clock::now;
@@ -34,7 +35,8 @@ use super::error::ReconcileError;
 use super::evictions::block_evictions;
 use super::observe::objects::revision;
 use super::observe::observer::Observer;
-use super::observe::view::{EtcdView, stored_record};
+use super::observe::versions::stored_record;
+use super::observe::view::EtcdView;
 use super::state::{StateError, StateStore, StoredGrant};
 use crate::object_key::ObjectKey;
 use crate::request::ApiError;
@@ -112,6 +114,7 @@ impl<'a> StateWriter<'a> {
                 .map(|unwritten| &unwritten.record),
             revisions: &self.revisions,
             template: &self.template,
+            resolved_versions: OnceLock::new(),
         }
     }
 

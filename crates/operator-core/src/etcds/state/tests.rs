@@ -6,7 +6,8 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use super::*;
-use crate::etcds::{BASE, Catalog, MemberTemplate, NEXT, Releases, RevisionHistory, TargetInputs};
+use crate::etcds::version::{Approval, VersionEvidence, VersionInputs, Versions};
+use crate::etcds::{BASE, Catalog, MemberTemplate, NEXT, Releases, RevisionHistory};
 use crate::gates::Gates;
 use crate::images::ImageVector;
 use crate::render::Spec;
@@ -191,13 +192,22 @@ fn an_upgrade_that_a_released_operator_left_half_done_is_migrated_and_stays_appr
         custom: None,
         pinned: &state.pinned_images,
     };
-    let target = catalog.target(&TargetInputs {
+    let versions = Versions::resolve(&VersionInputs {
+        spec: &Spec::parse(&etcd).unwrap(),
+        catalog,
+        minor: None,
         gates: Gates::new(&[("UpgradeEtcdVersion".to_owned(), true)].into()).unwrap(),
-        template: Some(NEXT),
+        approval: Approval::Manual,
+        set: None,
+        pods: &[],
+        running: &[],
+        evidence: VersionEvidence::default(),
+        revisions: &revisions,
         record: Some(&record),
+        predecessor: None,
         last_approved: state.approved_version,
-        ..TargetInputs::default()
+        taken_over: None,
     });
-    assert_eq!(target.approved, NEXT);
+    assert_eq!(versions.target, NEXT);
     assert!(catalog.image(BASE).is_ok(), "a revert needs no pin");
 }

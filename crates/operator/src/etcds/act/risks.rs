@@ -8,7 +8,6 @@ use druid_upgrade::problem::Diagnostic as _;
 
 use crate::etcds::Context;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::plan::version::target_version;
 
 /// Publishes one Event for each risk that has not been reported, and returns the codes of all reported risks.
 ///
@@ -16,7 +15,7 @@ use crate::etcds::plan::version::target_version;
 pub(crate) async fn warn_about_risks(context: &Context, view: &EtcdView<'_>) -> BTreeSet<String> {
     let inputs = RiskInputs {
         spec: view.spec(),
-        version: Some(target_version(view).minor),
+        version: Some(view.versions().target.minor),
         pods: &view.pods().collect::<Vec<_>>(),
         has_several_nodes: has_seen_several_nodes(context, view),
     };

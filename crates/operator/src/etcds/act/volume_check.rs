@@ -19,7 +19,6 @@ use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::progress::refusal;
 use crate::etcds::plan::render::rendered;
-use crate::etcds::plan::version::target_version;
 use crate::request::ApiError;
 
 /// A PVC, with the ordinal of its member.
@@ -129,7 +128,7 @@ fn jobs(view: &EtcdView<'_>, pvcs: &[MemberPvc], pods: &[Pod]) -> Option<Vec<Job
             .node_name
             .clone()
     };
-    let set = rendered(view, target_version(view))
+    let set = rendered(view, view.versions().target)
         .ok()
         .and_then(|it| it.stateful_set.ok());
     let template = template_of(set.as_ref()?)?;

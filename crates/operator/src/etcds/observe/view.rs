@@ -1,6 +1,7 @@
 //! [`EtcdView`]: the read-only input of every plan, action and report.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use druid_api::{self as api, EtcdSpec};
@@ -8,6 +9,7 @@ use druid_common::clock::now;
 use druid_operator_core::etcds::in_place::template_of;
 use druid_operator_core::etcds::sharing::Role;
 use druid_operator_core::etcds::state::State;
+use druid_operator_core::etcds::version::Versions;
 use druid_operator_core::etcds::{Catalog, RevisionHistory, ready, snapshot_timeout};
 use druid_operator_core::ops_task::Cluster;
 use druid_operator_core::render::Spec;
@@ -20,6 +22,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 
 use super::cluster::ObservedCluster;
+use super::versions::{VersionFacts, catalog, stored_record};
 use crate::etcds::ControllerSettings;
 use crate::etcds::desired::DesiredEtcd;
 use crate::etcds::members::sidecar::EtcdSidecars;
@@ -46,30 +49,30 @@ pub(crate) struct EtcdView<'a> {
     pub(crate) revisions: &'a RevisionHistory,
     /// The template of the newest revision.
     pub(crate) template: &'a MemberTemplate,
-}
-
-/// Returns the engine's record as the Etcd stores it.
-pub(crate) fn stored_record(etcd: &api::Etcd) -> Option<&api::UpgradeRecord> {
-    etcd.status.as_ref()?.upgrade.as_ref()?.record.as_ref()
-}
-
-/// Returns the images that are available to an Etcd.
-pub(crate) fn catalog<'a>(
-    settings: &'a ControllerSettings,
-    spec: &'a Spec,
-    state: &'a State,
-) -> Catalog<'a> {
-    let pods = spec.pods.as_ref().ok();
-    Catalog {
-        releases: &settings.releases,
-        custom: pods.and_then(|pods| pods.etcd_image.as_deref()),
-        pinned: &state.pinned_images,
-    }
+    /// Filled by the first call of [`Self::versions`]. Boxed, because many reconciles hold views at once.
+    pub(crate) resolved_versions: OnceLock<Box<Versions>>,
 }
 
 impl EtcdView<'_> {
     pub(crate) fn spec(&self) -> &Spec {
         &self.desired.spec
+    }
+
+    /// Returns the versions in this observation, including the changes that the state writer has staged.
+    pub(crate) fn versions(&self) -> &Versions {
+        self.resolved_versions.get_or_init(|| {
+            let facts = VersionFacts {
+                settings: self.settings,
+                etcd: self.etcd,
+                spec: self.spec(),
+                observed: self.observed,
+                state: self.state,
+                revisions: self.revisions,
+                unwritten_record: self.unwritten_record,
+                evidence: self.desired.evidence,
+            };
+            Box::new(facts.decide(Versions::resolve))
+        })
     }
 
     pub(crate) fn status(&self) -> Option<&api::EtcdStatus> {

@@ -3,8 +3,8 @@
 use druid_operator_core::etcds::RevisionHistory;
 use druid_operator_core::spec_approval::is_reconcile_requested;
 
-use super::version::VersionInputs;
 use crate::etcds::observe::objects::revision;
+use crate::etcds::observe::versions::running_versions;
 use crate::etcds::observe::view::EtcdView;
 
 /// Returns the first history of a cluster that is taken over, or `None` if there is nothing to adopt.
@@ -15,7 +15,7 @@ pub(crate) fn adopted_revisions(view: &EtcdView<'_>) -> Option<RevisionHistory> 
     }
 
     let mut template = view.template.clone();
-    let running = VersionInputs::from_view(view).running_versions();
+    let running = running_versions(view.observed, view.desired.evidence);
     if let Some(latest) = running.into_iter().max() {
         template.version = latest;
     }

@@ -9,7 +9,7 @@ use druid_upgrade::etcd::member_template::TemplateHash;
 use k8s_openapi::api::coordination::v1::Lease;
 
 use crate::etcds::observe::objects::{ClusterObjects, revision};
-use crate::etcds::observe::view::stored_record;
+use crate::etcds::observe::versions::stored_record;
 
 /// Returns the reason of `ScaleOperationComplete` while that condition is false.
 pub(crate) fn scaling_reason(etcd: &api::Etcd) -> Option<&str> {

@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
 use super::progress::Progress;
-use super::version::{next_version, permit};
+use super::version::permit;
 use crate::etcds::observe::objects::revision;
 use crate::etcds::observe::view::EtcdView;
 
@@ -40,7 +40,7 @@ pub(crate) fn plan_update(
         record,
         status: view.upgrade_status(),
         acknowledged: acknowledged(view),
-        next: next_version(view, record),
+        next: view.versions().next(),
         permit: permit(view, record),
         readiness,
     };

@@ -14,7 +14,6 @@ use jiff::SignedDuration;
 use super::outcome::outcome;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::progress::{Progress, WaitingFor};
-use crate::etcds::plan::version::next_version;
 
 /// Classifies the reconcile. The state must have the result of [`progress_deadline`].
 pub(super) fn convergence(
@@ -59,10 +58,10 @@ pub(crate) fn progress_deadline(
         return None;
     }
 
-    let mut target = view.template.clone();
-    if let Ok(record) = view.current_record() {
-        target.version = next_version(view, &record);
-    }
+    let target = MemberTemplate {
+        version: view.versions().next(),
+        template: view.template.template.clone(),
+    };
     let generation = view.etcd.metadata.generation.unwrap_or_default();
     let name = format!("{generation}/{}/{}", target.version, target.template.0);
 

@@ -11,7 +11,7 @@ use druid_upgrade::problem::Diagnostic as _;
 use crate::etcds::error::forbidden;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::progress::Progress;
-use crate::etcds::plan::version::{pending_version, unapproved_version};
+use crate::etcds::plan::version::pending_version;
 
 /// Returns the outcome for `status.lastOperation`.
 pub(crate) fn outcome(view: &EtcdView<'_>, progress: Progress<'_>) -> Outcome {
@@ -81,7 +81,7 @@ fn withheld_version(view: &EtcdView<'_>) -> Option<String> {
              operator's configuration"
         ));
     }
-    let version = unapproved_version(view)?;
+    let version = view.versions().unapproved()?;
     let (name, value) = (names::OPERATION, names::OPERATION_RECONCILE);
     Some(format!(
         "the change to etcd {version} waits for the annotation {name}={value}"

@@ -2,7 +2,10 @@
 
 use druid_common::clock::now;
 use druid_operator_core::etcds::pruning::Pruning;
-use druid_operator_core::etcds::{EffectiveSpec, has_approval_expired, registered_members};
+use druid_operator_core::etcds::version::{
+    VersionEvidence, Versions, has_approval_expired, needs_inherited_version,
+};
+use druid_operator_core::etcds::{EffectiveSpec, registered_members};
 use druid_operator_core::render::SpecError;
 use druid_operator_core::status::operation::Failure;
 use druid_upgrade::etcd::version::Version;
@@ -12,14 +15,15 @@ use super::replicas::ReplicaStep;
 use crate::etcds::Context;
 use crate::etcds::apis::Apis;
 use crate::etcds::cache::{ObserverCache, WriterCache};
-use crate::etcds::desired::{DesiredEtcd, VersionEvidence};
+use crate::etcds::desired::DesiredEtcd;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::objects::{cluster_objects, revision};
 use crate::etcds::observe::observer::Observer;
 use crate::etcds::observe::pruning::with_lost_fields;
 use crate::etcds::observe::tasks::task_claims;
+use crate::etcds::observe::versions::VersionFacts;
 use crate::etcds::plan::progress::{PlanningResult, refusal};
-use crate::etcds::plan::version::{VersionInputs, target_version};
+use crate::etcds::plan::version::{current_template, may_bootstrap_again};
 use crate::etcds::state::StateStore;
 use crate::etcds::writer::{StateChange, StateWriter};
 use crate::object_key::ObjectKey;
@@ -82,7 +86,7 @@ pub(crate) async fn observe_and_plan<'a>(
         pruning,
     };
 
-    let versions = VersionInputs {
+    let facts = VersionFacts {
         settings,
         etcd,
         spec: &effective.spec,
@@ -92,10 +96,10 @@ pub(crate) async fn observe_and_plan<'a>(
         unwritten_record: writer_cache.unwritten_record(etcd).map(|it| &it.record),
         evidence: VersionEvidence::default(),
     };
-    let versions = with_evidence(apis, key, versions).await?;
-    let template = versions.current_template()?;
-    let version = template.version;
-    let evidence = versions.evidence;
+    let evidence = read_evidence(apis, key, facts).await?;
+    let versions = VersionFacts { evidence, ..facts }.decide(Versions::resolve);
+    let objects = &observer.latest().objects;
+    let template = current_template(etcd, objects, &store.current, &revisions, &versions)?;
 
     let (desired, etcd) = DesiredEtcd::split(*effective, host_paths, evidence);
     let mut writer = StateWriter::new(context, key, writer_cache, store, etcd, revisions, template);
@@ -103,10 +107,10 @@ pub(crate) async fn observe_and_plan<'a>(
         stage_reported_version(&mut writer, &desired, &observer, version);
     }
     if is_takeover {
-        writer.stage(StateChange::TakenOverVersion(version));
+        writer.stage(StateChange::TakenOverVersion(versions.template));
     }
     // The target stays approved after the reconcile annotation is removed.
-    let target = target_version(&writer.view(&desired, &observer));
+    let target = writer.view(&desired, &observer).versions().target;
     writer.stage(StateChange::ApprovedVersion(target));
 
     Ok(Planned {
@@ -148,28 +152,27 @@ fn pruning_failures(key: &ObjectKey, pruning: &Pruning, has_started: bool) -> Ve
 }
 
 /// Reads the evidence that the version depends on. For most Etcds, this makes no request.
-async fn with_evidence<'a>(
+async fn read_evidence(
     apis: &Apis,
     key: &ObjectKey,
-    mut inputs: VersionInputs<'a>,
-) -> Result<VersionInputs<'a>, ApiError> {
-    if let Some(set) = &inputs.observed.objects.set
-        && inputs.needs_inherited_version()
+    mut facts: VersionFacts<'_>,
+) -> Result<VersionEvidence, ApiError> {
+    if let Some(set) = &facts.observed.objects.set
+        && facts.decide(needs_inherited_version)
         && let Some(config) = apis
-            .config_map(&key.namespace, &inputs.spec.identity.config_map())
+            .config_map(&key.namespace, &facts.spec.identity.config_map())
             .await?
     {
-        inputs.evidence.inherited_version = inputs
-            .settings
-            .releases
-            .rendered_by_etcd_druid(set, &config);
+        let releases = &facts.settings.releases;
+        facts.evidence.inherited_version = releases.rendered_by_etcd_druid(set, &config);
     }
 
-    inputs.evidence.reported_version = inputs.reported_version();
+    let versions = facts.decide(Versions::resolve);
+    facts.evidence.reported_version = versions.reported;
 
-    if inputs.may_bootstrap_again() {
+    if may_bootstrap_again(&facts, versions.reported.unwrap_or(versions.template)) {
         let leases = apis.leases(key).await?;
-        inputs.evidence.is_bootstrapping_again = registered_members(inputs.spec, &leases) == 0;
+        facts.evidence.is_bootstrapping_again = registered_members(facts.spec, &leases) == 0;
     }
-    Ok(inputs)
+    Ok(facts.evidence)
 }

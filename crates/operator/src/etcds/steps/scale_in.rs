@@ -41,7 +41,7 @@ use crate::etcds::plan::scale_in::{
 };
 use crate::etcds::plan::scale_out::scaling_reason;
 use crate::etcds::plan::verdicts::Verdicts;
-use crate::etcds::plan::version::VersionInputs;
+use crate::etcds::plan::version::current_template;
 use crate::etcds::state::StoredGrant;
 use crate::etcds::writer::{StateChange, StateWriter};
 use crate::request::ApiError;
@@ -334,7 +334,15 @@ pub(crate) async fn switch_to_reduced_spec(
     writer.switch_spec(etcd);
 
     observer.observe_again(&desired.spec).await?;
-    let template = VersionInputs::from_view(&writer.view(&desired, observer)).current_template()?;
+    let view = writer.view(&desired, observer);
+    let objects = &view.observed.objects;
+    let template = current_template(
+        view.etcd,
+        objects,
+        view.state,
+        view.revisions,
+        view.versions(),
+    )?;
     writer.stage(StateChange::Template(template));
     Ok(desired)
 }

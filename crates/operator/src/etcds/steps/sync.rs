@@ -219,7 +219,13 @@ impl SyncStep<'_> {
             template: view.revisions.template_hash(&view.template_spec())?,
         };
         if applied != *view.template {
-            tracing::info!(name = view.key.name, %version, template = applied.template.0, "pod template changed");
+            tracing::info!(
+                name = view.key.name,
+                %version,
+                source = ?view.versions().source,
+                template = applied.template.0,
+                "pod template changed"
+            );
         }
 
         if self.desired.evidence.is_bootstrapping_again {

@@ -22,7 +22,6 @@ use crate::etcds::plan::progress::{Progress, UpdateResult, WaitingFor, refusal};
 use crate::etcds::plan::update::{
     desired_state, has_update_begun, plan_update, stranded_pods, upgrade_progress,
 };
-use crate::etcds::plan::version::{target_version, template_version};
 use crate::etcds::writer::StateWriter;
 use engine::run_engine;
 use grant::request_update;
@@ -79,7 +78,7 @@ impl<'a> UpdateStep<'a> {
         // The next upgrade of a longer path starts at once, so that the status never reports success in between.
         let view = writer.view(self.desired, observer);
         let is_done = rolled.is_ok() && result.step == Some(Step::Done);
-        if is_done && template_version(&view) != target_version(&view) {
+        if is_done && view.versions().template != view.versions().target {
             rolled = self
                 .roll_to_next_version(observer, writer, cache, &mut result)
                 .await;

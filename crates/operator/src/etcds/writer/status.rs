@@ -17,7 +17,7 @@ use crate::etcds::desired::DesiredEtcd;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::objects::is_leaving;
 use crate::etcds::observe::observer::Observer;
-use crate::etcds::observe::view::stored_record;
+use crate::etcds::observe::versions::stored_record;
 use crate::etcds::plan::progress::Progress;
 use crate::etcds::report::convergence::progress_deadline;
 use crate::etcds::report::inputs::status_inputs;

@@ -5,6 +5,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use druid_api::names::SKIP_VOLUME_CHECK;
 use druid_api::upgrade_settings::upgrade_annotation_error;
 use druid_operator_core::etcds::image_check::{Verdict, combine};
+use druid_operator_core::etcds::version::VersionCheck;
 use druid_operator_core::etcds::{ready, registered_members};
 use druid_operator_core::render::SpecError;
 use druid_upgrade::etcd::cluster::ImageCheck;
@@ -22,7 +23,6 @@ use crate::etcds::observe::observer::Observer;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::images::{pins_with_template_image, replacement_check_job};
 use crate::etcds::plan::progress::{Progress, SyncResult, refusal};
-use crate::etcds::plan::version::{VersionCheck, VersionInputs, template_version};
 use crate::etcds::steps::join::prepare_join;
 use crate::etcds::writer::{StateChange, StateWriter};
 use crate::request::ApiError;
@@ -63,10 +63,13 @@ impl SyncChecks<'_> {
         }
 
         let view = self.view(writer);
-        match VersionInputs::from_view(&view).check() {
+        match view.versions().check.clone() {
             VersionCheck::Passed => {}
             VersionCheck::RequestIgnored(problem) => result.spec_errors.push(problem),
-            VersionCheck::Refused(why) => result.failures.push(refusal(key, why)),
+            VersionCheck::Refused(problem) => {
+                result.failures.push(refusal(key, problem.with_remedy()));
+            }
+            VersionCheck::Unknown(why) => result.failures.push(refusal(key, why)),
         }
         if let Some(cause) = upgrade_annotation_error(view.etcd) {
             result
@@ -74,7 +77,7 @@ impl SyncChecks<'_> {
                 .push(SpecError::InvalidUpgradeAnnotation { cause });
         }
 
-        let version = template_version(&view);
+        let version = view.versions().template;
         if !self.earlier.with_sync(&result).is_blocked() {
             writer.stage(StateChange::PinnedImages(pins_with_template_image(
                 &view, version,
