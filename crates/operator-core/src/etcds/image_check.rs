@@ -6,7 +6,9 @@ use druid_upgrade::etcd::cluster::ImageCheck;
 use druid_upgrade::etcd::version::Version;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
+use k8s_openapi::api::core::v1::{
+    Container, ContainerStatus, LocalObjectReference, Pod, PodSpec, PodTemplateSpec,
+};
 
 use super::in_place::{Fallback, Patchability, has_images, statuses};
 use super::processes::NO_IMAGE;
@@ -20,6 +22,8 @@ const CHECK_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 const VALIDITY: SignedDuration = SignedDuration::from_mins(5);
 /// Go's `flag` package and clap exit with this code for an unknown flag, so etcd-wrapper does too.
 pub(super) const USAGE_ERROR: i32 = 2;
+/// Why a container waits before and during its pull. kubelet uses the second reason in every pod with an init container.
+const BEING_CREATED: [&str; 2] = ["ContainerCreating", "PodInitializing"];
 /// Admission can add other containers to the Job as well as to its pod.
 const OWN_CONTAINERS: [&str; 2] = ["etcd", "backup-restore"];
 
@@ -28,8 +32,8 @@ const OWN_CONTAINERS: [&str; 2] = ["etcd", "backup-restore"];
 pub enum Verdict {
     /// The images ran, and etcd reported the expected version.
     Passed,
-    /// The check passed, but admission replaced the images.
-    Rewritten,
+    /// The check passed, but with images or credentials that admission gives only to a new pod.
+    Rewritten(Fallback),
     /// The images ran, but cannot report their version.
     Unverified(String),
     /// The Job did not run, for a reason that is unrelated to the images.
@@ -62,7 +66,7 @@ impl Verdict {
             None if jobs::has_had_pod(job) => Self::Lost,
             None if age > POD_TIMEOUT => not_run("has no pod; see its Events"),
             // kubelet terminates no pod during a pull. A member would hang in the same pull, and could not be reverted.
-            Some(pod) if age >= CHECK_TIMEOUT && is_being_created(pod) => {
+            Some(pod) if age >= CHECK_TIMEOUT && is_pulling(pod) => {
                 let node = pod.spec.as_ref().and_then(|it| it.node_name.as_deref());
                 Self::Stalled(format!(
                     "Job {name} has been pulling the new images for more than {limit} s; check image pulls on node {}",
@@ -86,7 +90,7 @@ impl Verdict {
     pub fn after(self, previous: Option<&Self>) -> Self {
         let has_run = matches!(
             self,
-            Self::Passed | Self::Rewritten | Self::Unverified(_) | Self::Unusable(_)
+            Self::Passed | Self::Rewritten(_) | Self::Unverified(_) | Self::Unusable(_)
         );
         match previous {
             Some(unusable @ Self::Unusable(_)) if !has_run => unusable.clone(),
@@ -108,7 +112,7 @@ impl Verdict {
     pub fn patchability(&self) -> Patchability {
         match self {
             Self::Passed => Patchability::Ready,
-            Self::Rewritten => Patchability::Never(Fallback::ImagesRewritten),
+            Self::Rewritten(why) => Patchability::Never(why.clone()),
             Self::Unverified(why) | Self::NotRun(why) => {
                 Patchability::Never(Fallback::ImageCheckFailed(why.clone()))
             }
@@ -132,7 +136,10 @@ pub fn combine<'a>(verdicts: impl IntoIterator<Item = Option<&'a Verdict>>) -> I
                 result = ImageCheck::Pending(what.clone());
             }
             Verdict::Lost => result = ImageCheck::Pending(STARTING.to_owned()),
-            Verdict::Passed | Verdict::Rewritten | Verdict::Unverified(_) | Verdict::NotRun(_) => {}
+            Verdict::Passed
+            | Verdict::Rewritten(_)
+            | Verdict::Unverified(_)
+            | Verdict::NotRun(_) => {}
         }
     }
     result
@@ -143,9 +150,46 @@ pub(super) fn age(job: &Job, now: Timestamp) -> SignedDuration {
     now.duration_since(created.map_or(now, |it| it.0))
 }
 
-fn is_being_created(pod: &Pod) -> bool {
-    let mut waiting = statuses(pod).filter_map(|it| it.state.as_ref()?.waiting.as_ref());
-    waiting.any(|it| it.reason.as_deref() == Some("ContainerCreating"))
+/// kubelet reports no pull. It is the only cause left if a container is not created, and no init container holds it back.
+fn is_pulling(pod: &Pod) -> bool {
+    let status = pod.status.iter();
+    let mut init_containers = status.flat_map(|it| it.init_container_statuses.iter().flatten());
+    statuses(pod).any(is_being_created)
+        && init_containers.all(|init| is_being_created(init) || has_initialized(pod, init))
+}
+
+fn is_being_created(container: &ContainerStatus) -> bool {
+    let waiting = container.state.as_ref().and_then(|it| it.waiting.as_ref());
+    let reason = waiting.and_then(|it| it.reason.as_deref());
+    reason.is_some_and(|reason| BEING_CREATED.contains(&reason))
+}
+
+/// Returns whether an init container lets kubelet continue: it has completed, or is a native sidecar that has started.
+fn has_initialized(pod: &Pod, init: &ContainerStatus) -> bool {
+    let mut specs = pod
+        .spec
+        .iter()
+        .flat_map(|it| it.init_containers.iter().flatten());
+    let is_sidecar =
+        specs.any(|it| it.name == init.name && it.restart_policy.as_deref() == Some("Always"));
+    if is_sidecar {
+        return init.started == Some(true);
+    }
+    let ended = init.state.as_ref().and_then(|it| it.terminated.as_ref());
+    ended.is_some_and(|ended| ended.exit_code == 0)
+}
+
+/// The Job lists the member's pull secrets, so the member lacks any other that the Job's pod has.
+fn has_added_pull_secret(pod: &Pod, template: &PodTemplateSpec) -> bool {
+    let listed = pull_secrets(template.spec.as_ref());
+    pull_secrets(pod.spec.as_ref())
+        .iter()
+        .any(|secret| !listed.contains(secret))
+}
+
+fn pull_secrets(spec: Option<&PodSpec>) -> &[LocalObjectReference] {
+    spec.and_then(|it| it.image_pull_secrets.as_deref())
+        .unwrap_or_default()
 }
 
 /// Returns `None` while the pod has no result. Containers that a webhook has added do not count.
@@ -177,8 +221,11 @@ fn judge_pod(job: &Job, pod: &Pod, version: Version) -> Option<Verdict> {
     }
     Some(match finished().find(|it| **it != Verdict::Passed) {
         Some(inconclusive) => inconclusive.clone(),
-        None if has_images(pod, template) => Verdict::Passed,
-        None => Verdict::Rewritten,
+        None if !has_images(pod, template) => Verdict::Rewritten(Fallback::ImagesRewritten),
+        None if has_added_pull_secret(pod, template) => {
+            Verdict::Rewritten(Fallback::PullSecretAdded)
+        }
+        None => Verdict::Passed,
     })
 }
 
@@ -193,7 +240,7 @@ fn judge_container(
         let waiting = state.waiting.as_ref()?;
         let message = waiting.message.as_deref().unwrap_or_default();
         return match waiting.reason.as_deref()? {
-            "ContainerCreating" | "PodInitializing" => None,
+            reason if BEING_CREATED.contains(&reason) => None,
             // kubelet alternates between these reasons, and each change of the message would be a status write.
             reason if NO_IMAGE.contains(&reason) => Some(Verdict::Unusable(format!(
                 "{image} cannot be pulled (ErrImagePull; see the Events of the image check pod)"

@@ -68,6 +68,63 @@ fn negative_evidence_is_told_apart_from_a_check_that_could_not_be_made() {
     }
 }
 
+fn verdict_on(spec: &Value, status: &Value) -> Verdict {
+    let observed = ObservedJob {
+        pod: serde_json::from_value(json!({ "spec": spec, "status": status })).unwrap(),
+        ..job(&json!({})).into()
+    };
+    Verdict::of(&observed, NEXT, at(90))
+}
+
+/// kubelet reports `PodInitializing` instead of `ContainerCreating` in every pod with an init container.
+#[test]
+fn injected_init_containers_do_not_hide_a_stalled_pull() {
+    let waits = json!({ "waiting": { "reason": "PodInitializing" } });
+    let completed = json!({ "terminated": { "exitCode": 0 } });
+    let runs = json!({ "running": {} });
+    let crashes = json!({ "waiting": { "reason": "CrashLoopBackOff" } });
+    // The states of a native sidecar, whether it has passed its startup probe, and the state of a later init container.
+    for (sidecar, started, init, expected) in [
+        (&runs, true, &completed, "Stalled"),
+        (&runs, true, &waits, "Stalled"),
+        (&waits, false, &waits, "Stalled"),
+        (&runs, true, &runs, "NotRun"),
+        (&runs, false, &waits, "NotRun"),
+        (&crashes, false, &waits, "NotRun"),
+    ] {
+        let mut spec = pod_spec("new");
+        spec["initContainers"] =
+            json!([{ "name": "proxy", "restartPolicy": "Always" }, { "name": "init" }]);
+        let status = json!({
+            "initContainerStatuses": [
+                { "name": "proxy", "state": sidecar, "started": started },
+                { "name": "init", "state": init, "started": init == &runs },
+            ],
+            "containerStatuses": [{ "name": "etcd", "state": waits }],
+        });
+        assert_eq!(kind(&verdict_on(&spec, &status)), expected, "{status}");
+    }
+}
+
+#[test]
+fn pod_is_replaced_if_only_the_check_got_a_pull_secret() {
+    let ended = json!({ "terminated": { "exitCode": 0, "message": "etcd Version: 3.5.27" } });
+    let status = json!({ "containerStatuses": [{ "name": "etcd", "state": ended }] });
+    let mut spec = pod_spec("new");
+    assert_eq!(
+        verdict_on(&spec, &status).patchability(),
+        Patchability::Ready
+    );
+
+    spec["imagePullSecrets"] = json!([{ "name": "of-the-service-account" }]);
+    let verdict = verdict_on(&spec, &status);
+    assert!(verdict.accepts());
+    assert_eq!(
+        verdict.patchability(),
+        Patchability::Never(Fallback::PullSecretAdded)
+    );
+}
+
 #[test]
 fn a_deleted_pod_is_not_mistaken_for_a_rejected_one() {
     let judge = |status, age| kind(&Verdict::of(&job(&status).into(), NEXT, at(age)));

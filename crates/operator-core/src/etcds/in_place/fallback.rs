@@ -37,6 +37,10 @@ pub enum Fallback {
     /// kubelet would contact the registry while etcd is stopped.
     #[error("its imagePullPolicy is Always")]
     PullsAlways,
+    /// From Kubernetes 1.35 on, kubelet pulls a cached image again for a pod that lacks the credentials of the first pull.
+    /// A pod's pull secrets are immutable.
+    #[error("new pods get an image pull secret that it lacks")]
+    PullSecretAdded,
     /// The image check found no evidence for or against the images.
     #[error("the new images could not be checked on its node: {0}")]
     ImageCheckFailed(String),
@@ -57,6 +61,7 @@ impl Diagnostic for Fallback {
             Self::TemplateDiffers => "TemplateDiffers",
             Self::ImagesRewritten => "ImagesRewritten",
             Self::PullsAlways => "PullsAlways",
+            Self::PullSecretAdded => "PullSecretAdded",
             Self::ImageCheckFailed(_) => "ImageCheckFailed",
             Self::ConfigNotMounted(_) => "ConfigNotMounted",
             Self::NotRestarted => "NotRestarted",
@@ -70,6 +75,7 @@ impl Diagnostic for Fallback {
             Self::TemplateDiffers => "change the spec and the etcd version in separate steps",
             Self::ImagesRewritten => "specify the registry mirror in the operator's image vector",
             Self::PullsAlways => "exempt the member pods from the admission controller that sets imagePullPolicy",
+            Self::PullSecretAdded => "list the Secret in spec.imagePullSecrets before the upgrade",
             Self::ImageCheckFailed(_) => {
                 "use druid's images, and leave capacity for the Job on the node and in the ResourceQuota"
             }
