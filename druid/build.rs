@@ -1,15 +1,36 @@
-//! Generates the list of etcd binaries that `druid-etcd` embeds.
+//! Generates the list of etcd binaries that `druid-etcd` embeds, and passes the commit to `druid version`.
 
 use std::env;
 use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let generated = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(generated.join("etcd.rs"), releases())?;
     println!("cargo:rerun-if-changed=build.rs");
+
+    if let Some(commit) = commit() {
+        println!("cargo:rustc-env=DRUID_COMMIT={commit}");
+        // Git appends to this log whenever HEAD moves.
+        if let Some(log) = git(&["rev-parse", "--git-path", "logs/HEAD"]) {
+            println!("cargo:rerun-if-changed={log}");
+        }
+    }
     Ok(())
+}
+
+/// Returns the commit that is checked out. Sources that were unpacked inside another repository have none.
+fn commit() -> Option<String> {
+    git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    git(&["rev-parse", "--short=8", "HEAD"])
+}
+
+fn git(args: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(args).output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    output.status.success().then(|| text.trim().to_owned())
 }
 
 fn is(variable: &str, value: &str) -> bool {

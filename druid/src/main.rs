@@ -12,12 +12,17 @@ mod memory;
 use std::path::Path;
 use std::process::ExitCode;
 
+use druid_common::build;
 use druid_common::exit::{self, fail, on};
 use druid_common::files::chown;
 use druid_etcd::shim;
 use druid_rehearse::worker;
 
 fn main() -> ExitCode {
+    if let Some(commit) = option_env!("DRUID_COMMIT") {
+        build::set_commit(commit);
+    }
+
     let mut args = std::env::args_os();
     let program = args.next().unwrap_or_default();
     if Path::new(&program).ends_with(chown::NAME) {

@@ -6,6 +6,7 @@
 //! results.
 
 pub mod body_budget;
+pub mod build;
 pub mod cancellation;
 pub mod clock;
 pub mod exit;

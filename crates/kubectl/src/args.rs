@@ -327,10 +327,12 @@ pub(super) struct ListResourcesArgs {
     pub(super) output: RawFormat,
 }
 
-/// Print the version of this binary.
+/// Print the version of this binary, and its commit if it was built in a Git checkout.
+///
+/// The plugin also prints the versions of the operator and of the sidecars in the namespace, from their Leases.
 #[derive(Clone, Debug, clap::Args)]
 pub struct VersionArgs {
-    /// Print only the version number.
+    /// Print only the version number, without a request to the API server.
     #[arg(long)]
     pub(super) short: bool,
     /// Output format.

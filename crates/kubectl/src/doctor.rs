@@ -168,7 +168,10 @@ impl Cluster {
         }
     }
 
-    async fn election_leases(&self, selected: Option<&Name>) -> Result<Vec<Lease>, KubectlError> {
+    pub(super) async fn election_leases(
+        &self,
+        selected: Option<&Name>,
+    ) -> Result<Vec<Lease>, KubectlError> {
         let namespace = selected.and_then(|lease| lease.namespace.as_deref());
         let name = selected.map_or(DEFAULT_LEASE, |lease| &lease.name);
         let named = ListParams::default().fields(&format!("metadata.name={name}"));

@@ -158,7 +158,7 @@ pub async fn run(args: Args) -> ExitCode {
 
 async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
     if let Command::Version(version) = &args.command {
-        print_version(version);
+        Box::pin(version::print_versions(&args.connection, version)).await;
         return Ok(ExitCode::SUCCESS);
     }
     if let Command::QueryAgent(command) = &args.command {

@@ -64,4 +64,4 @@ pub use target::{
 pub use task::TaskSummary;
 pub use tasks::{TaskChanges, TaskRow, tasks};
 pub use verification::verification_task;
-pub use version::Build;
+pub use version::{Build, LeaseHolder};

@@ -76,7 +76,7 @@ pub use healing::{applicable, before_apply};
 pub use host_paths::{BUCKETS, HostPaths, host_paths_of};
 pub use image_check_job::{IMAGE_CHECK, image_check_job};
 pub use inputs::{Images, Release, RenderInputs, Settings};
-pub use lease::{member_leases, snapshot_leases};
+pub use lease::{MEMBER_LEASE, member_leases, snapshot_leases};
 pub(crate) use managed_tls::check_tls_change;
 pub(crate) use meta::STATE_COMPONENT;
 pub(crate) use meta::of_etcd as owned_metadata;

@@ -2,12 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use druid_common::clock;
+use druid_common::{build, clock};
 use druid_operator_core::election::{Campaign, LeaderRecord, Moment, Step, Terms};
+use druid_sidecar_core::holder_version::HolderVersion;
+use druid_sidecar_core::maintenance::LeaseAnnotation as _;
 use jiff::SignedDuration;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::{Api, PostParams};
+use serde_json::json;
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -200,9 +203,14 @@ fn held(lease: Lease) -> LeaderRecord {
 
 fn lease(name: &str, held: &LeaderRecord, version: Option<String>) -> Lease {
     let seconds = i32::try_from(held.lease.as_secs()).unwrap_or(i32::MAX);
+    let holder = HolderVersion {
+        version: build::full_version(),
+        renew_time: held.renewed,
+    };
     Lease {
         metadata: ObjectMeta {
             name: Some(name.to_owned()),
+            annotations: Some([(HolderVersion::NAME.to_owned(), json!(holder).to_string())].into()),
             resource_version: version,
             ..ObjectMeta::default()
         },

@@ -93,7 +93,7 @@ impl Health {
 
     fn write_metrics(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let about = OperatorInfo {
-            version: env!("CARGO_PKG_VERSION"),
+            version: druid_common::build::VERSION,
             gates: self.gates,
             lease: self.lease.as_deref(),
             leads: *self.stage.borrow() == Stage::Leading,

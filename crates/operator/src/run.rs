@@ -135,7 +135,7 @@ async fn operate(args: &Args, configured: LoadedSettings) -> Result<(), Operator
     let listener = listen("server.metrics.port", config.metrics).await?;
     let server = tokio::spawn(serve::serve(listener, None, Arc::clone(&health), ended));
     tracing::info!(
-        version = env!("CARGO_PKG_VERSION"),
+        version = druid_common::build::full_version(),
         gates = %config.gates,
         etcd = images.etcd_version(Release::Base).map(tracing::field::display),
         etcd_next = images.etcd_version(Release::Next).map(tracing::field::display),

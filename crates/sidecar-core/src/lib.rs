@@ -26,6 +26,7 @@ pub mod fence;
 pub mod handshake;
 pub mod hibernation;
 pub mod history;
+pub mod holder_version;
 pub mod initialize;
 pub mod kubeconfig;
 pub mod lease;

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use druid_common::clock;
+use druid_common::{build, clock};
 use druid_etcd_format::data_dir::ClusterId;
 use druid_sidecar_core::auth::service_gate;
 use druid_sidecar_core::backup_report::{failure_patch, standing_patch};
+use druid_sidecar_core::holder_version::HolderVersion;
 use druid_sidecar_core::initialize::LeaseInstruction;
 use druid_sidecar_core::lease::{self, Heartbeat};
 use druid_sidecar_core::links;
+use druid_sidecar_core::maintenance::LeaseAnnotation as _;
 use druid_sidecar_core::replaced_objects::lease_uid;
 use druid_sidecar_core::shared::{Mark, Shared, VolumeRecord};
 use druid_upgrade::etcd::member::MemberId;
@@ -138,7 +140,12 @@ async fn renew_member_lease(
         leads: status.leader == status.id && status.id != MemberId::NONE,
         peer_urls,
     };
-    let mut patch = lease::heartbeat(&beat, clock::now());
+    let holder = HolderVersion {
+        version: build::full_version(),
+        renew_time: clock::now(),
+    };
+    let mut patch = lease::heartbeat(&beat, holder.renew_time);
+    lease::annotate(&mut patch, &HolderVersion::patch(Some(&holder)));
     reports.maintenance.report(&status, &mut patch).await;
     let authentication = service_gate::heartbeat_patch(reports.requires_authentication);
     lease::annotate(&mut patch, &authentication);

@@ -10,10 +10,11 @@ use std::fmt::Write as _;
 
 use druid_api::{Etcd, EtcdOpsTask};
 use druid_kubectl::logic::{
-    Build, ChangeRequest, Changes, Colours, CompactTo, EtcdObject, InvalidChange, NotHalted,
-    OwnedObjects, PlannedChange, PreflightInputs, Progress, Reconciliation, ReconciliationState,
-    Resource, Row, SnapshotKind, TaskChanges, TaskRow, TaskSummary, UpgradeBlocker, bars, judge,
-    list, maintenance_task, owned_objects, reconciliations, snapshot_task, tasks,
+    Build, ChangeRequest, Changes, Colours, CompactTo, EtcdObject, InvalidChange, LeaseHolder,
+    NotHalted, OwnedObjects, PlannedChange, PreflightInputs, Progress, Reconciliation,
+    ReconciliationState, Resource, Row, SnapshotKind, TaskChanges, TaskRow, TaskSummary,
+    UpgradeBlocker, bars, judge, list, maintenance_task, owned_objects, reconciliations,
+    snapshot_task, tasks,
 };
 use druid_operator_core::status::Lookup;
 use druid_util::duration::GoDuration;
@@ -796,15 +797,51 @@ fn resource_table_reports_unlisted_kinds() {
 }
 
 #[test]
-fn version_shows_platform_and_etcd_versions() {
-    let build = Build::new("1.2.3", "linux/x86_64".to_owned());
+fn version_shows_the_commit_the_platform_and_the_etcd_versions() {
+    let build = Build::new("1.2.3", Some("1a2b3c4d"), "linux/x86_64".to_owned());
     assert_eq!(&*build.text(true), "1.2.3\n");
-    assert!(build.text(false).contains("3.4.34, 3.5.27"));
+    assert!(build.text(false).contains("commit     1a2b3c4d\n"));
     let json = serde_json::to_value(&build).unwrap();
     let known = json!({
-        "version": "1.2.3", "platform": "linux/x86_64", "etcd": ["3.4.34", "3.5.27"],
+        "version": "1.2.3", "commit": "1a2b3c4d", "platform": "linux/x86_64", "etcd": ["3.4", "3.5", "3.6", "3.7"],
     });
     assert_eq!(json, known);
+}
+
+#[test]
+fn version_of_a_replaced_sidecar_is_not_attributed_to_its_successor() {
+    let holder = |name: &str, identity: &str, renewed: &str| {
+        let reported =
+            json!({ "version": "1.2.3+1a2b3c4d", "renewTime": "2027-01-01T00:00:00.123456789Z" });
+        let annotations = json!({ "druid.gardener.cloud/holder-version": reported.to_string() });
+        let lease = json!({
+            "metadata": { "namespace": "n", "name": name, "annotations": annotations },
+            "spec": { "holderIdentity": identity, "renewTime": renewed },
+        });
+        LeaseHolder::from_lease(&serde_json::from_value(lease).unwrap())
+    };
+    let (same, later) = ("2027-01-01T00:00:00.123456Z", "2027-01-01T00:00:30.000000Z");
+    let sidecars = [
+        holder("main-0", "a", same),
+        holder("main-1", "b", later),
+        holder("main-2", "c", same),
+        holder("main-3", "", same),
+    ];
+    let build = Build {
+        operators: Some(Vec::new()),
+        sidecars: Some(sidecars.into_iter().flatten().collect()),
+        ..Build::new("1.2.3", None, "linux/x86_64".to_owned())
+    };
+
+    let expected = "\
+version    1.2.3
+platform   linux/x86_64
+etcd       3.4, 3.5, 3.6, 3.7
+operator   none holds a Lease
+sidecars   1.2.3+1a2b3c4d (n/main-0, n/main-2)
+sidecars   unknown: not druid 0.2.0 or later (n/main-1)
+";
+    assert_eq!(&*build.text(false), expected);
 }
 
 #[test]

@@ -5,9 +5,12 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use super::meta;
 use super::spec::Spec;
 
+/// The component label of a member Lease.
+pub const MEMBER_LEASE: &str = "etcd-member-lease";
+
 pub fn member_leases(spec: &Spec) -> Vec<Lease> {
     spec.members()
-        .map(|member| lease(spec, member, "etcd-member-lease"))
+        .map(|member| lease(spec, member, MEMBER_LEASE))
         .collect()
 }
 

@@ -11,6 +11,8 @@ use druid_operator_core::render::NetworkPolicies;
 use druid_operator_core::rollout::Entry;
 use druid_operator_core::spec_approval::is_reconcile_requested;
 use druid_operator_core::verification::Run;
+use druid_sidecar_core::holder_version::HolderVersion;
+use druid_sidecar_core::maintenance::LeaseAnnotation as _;
 use druid_sidecar_core::relay;
 use futures_util::TryStreamExt as _;
 use jiff::{SignedDuration, Timestamp};
@@ -291,10 +293,11 @@ impl CachedObject for WatchedLease {
     fn of((unknown, lease): Self::Object) -> Option<(ObjectKey, Self)> {
         let etcd = part_of(&lease.metadata)?;
         let mut hasher = DefaultHasher::new();
-        // A reconcile must not trigger the next one by the calls that it relays through the Lease.
-        for annotation in lease.annotations() {
-            if !annotation.0.starts_with(relay::PREFIX) {
-                annotation.hash(&mut hasher);
+        // A reconcile must not trigger the next one by the calls that it relays through the Lease. The holder's version is
+        // written again with each renewal.
+        for (name, value) in lease.annotations() {
+            if !name.starts_with(relay::PREFIX) && name != HolderVersion::NAME {
+                (name, value).hash(&mut hasher);
             }
         }
         let spec = lease.spec.as_ref();
@@ -416,9 +419,14 @@ mod tests {
         let matters = |unknown, after: i64| {
             let [before, after] = [0, after].map(|second| {
                 let renewed = format!("{:.6}", Timestamp::from_second(second).unwrap());
-                let lease = json!({ "metadata": { "labels": { names::PART_OF: "e" } }, "spec": { "renewTime": renewed } });
+                let annotations = json!({ relay::PREFIX: renewed, (HolderVersion::NAME): renewed });
+                let metadata =
+                    json!({ "labels": { names::PART_OF: "e" }, "annotations": annotations });
+                let lease = json!({ "metadata": metadata, "spec": { "renewTime": renewed } });
                 let lease = serde_json::from_value(lease).unwrap();
-                WatchedLease::of((SignedDuration::from_secs(unknown), lease)).unwrap().1
+                WatchedLease::of((SignedDuration::from_secs(unknown), lease))
+                    .unwrap()
+                    .1
             });
             before.needs_reconcile(&after)
         };
