@@ -47,8 +47,8 @@ impl Diagnostic for Risk {
     fn remedy(&self) -> String {
         let remedy = match self {
             Self::EndOfLife(_) => {
-                "upgrade by setting spec.upgrade.version to a later minor version, or enable the operator's feature gate \
-                 UpgradeEtcdVersion, which is the default in etcd-druid v0.39"
+                "run `kubectl druid upgrade start NAME --to 3.5`, which sets spec.upgrade.version, or enable the operator's \
+                 feature gate UpgradeEtcdVersion"
             }
             Self::QuorumOnOneNode { .. } => {
                 "spread the members with spec.schedulingConstraints, and delete one pod on that node at a time so that \

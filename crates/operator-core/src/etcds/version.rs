@@ -97,6 +97,23 @@ impl Versions {
         self.path.first().copied().unwrap_or(self.template)
     }
 
+    /// Returns whether the template's version and the target are more than a guess.
+    pub fn is_decided(&self) -> bool {
+        matches!(
+            self.check,
+            VersionCheck::Passed | VersionCheck::RequestIgnored(_)
+        )
+    }
+
+    /// Returns the error for a requested minor version that the image vector lacks.
+    pub fn missing_image(&self) -> Option<&SpecError> {
+        let (VersionCheck::RequestIgnored(problem) | VersionCheck::Refused(problem)) = &self.check
+        else {
+            return None;
+        };
+        matches!(problem, SpecError::NoImage { .. }).then_some(problem)
+    }
+
     /// Returns the version that waits for the reconcile annotation.
     pub fn unapproved(&self) -> Option<Version> {
         (self.configured != self.target).then_some(self.configured)

@@ -261,8 +261,10 @@ impl Facts<'_> {
         self.upgrade.message.clone().unwrap_or_default()
     }
 
+    /// A finished attempt has the phase `Refused` while the next requested version has no image.
     fn is_unfinished(&self, direction: &str) -> bool {
         self.upgrade.direction.as_deref() == Some(direction)
+            && self.upgrade.finished_at.is_none()
             && phase(self.upgrade) != Some(StatusPhase::Succeeded)
     }
 

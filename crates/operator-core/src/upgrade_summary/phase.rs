@@ -50,7 +50,9 @@ impl StatusPhase {
             Self::PuttingBack => "a failed member is being reverted to its previous version",
             Self::RolledBack => "a failed member was reverted; requires manual intervention",
             Self::Blocked => "the upgrade is halted; requires manual intervention",
-            Self::Refused => "the preflight or the image check found a blocker",
+            Self::Refused => {
+                "the version has no image, or the preflight or the image check found a blocker"
+            }
             Self::Waiting => "the upgrade is waiting and continues automatically",
             Self::Paused => "the upgrade is paused, held or waiting for its turn",
         }

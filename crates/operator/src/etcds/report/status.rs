@@ -12,7 +12,7 @@ use druid_operator_core::status::operation::{Operation, OperationKind, mark_upda
 use druid_operator_core::status::{
     StatusInputs, auth, next_change, restore_bump, start_warning, status,
 };
-use druid_operator_core::upgrade_summary::StatusPhase;
+use druid_operator_core::upgrade_summary::{Outlook, StatusPhase};
 use druid_util::certificate;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -91,6 +91,13 @@ pub(crate) fn assemble_status(
     if !revisions.is_empty() {
         status.upgrade.get_or_insert_default().revisions = Some(revisions);
     }
+
+    let outlook = Outlook {
+        versions: view.versions(),
+        available: &view.settings.releases.versions(),
+        is_change_due: inputs.version_change_pending,
+    };
+    outlook.apply(&mut status, at);
 
     if let Some(upgrade) = &mut status.upgrade {
         report_interruption(upgrade, view, progress);

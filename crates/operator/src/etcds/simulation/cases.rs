@@ -21,6 +21,7 @@ mod standard_status;
 mod tenants;
 mod tls;
 mod unreadable;
+mod versions;
 mod volumes;
 mod wal_replay;
 mod waves;
