@@ -65,7 +65,8 @@ networkPolicy:
   monitoring: []  # Prometheus, and the API server for `kubectl druid`; they reach the ports that serve metrics
 
 # Feature gates, which override operatorConfig.featureGates. `UpgradeEtcdVersion: true` upgrades all Etcds from etcd
-# 3.4.34 to 3.5.27, and `false` rolls them back. If the gate is unset, each Etcd keeps its current version.
+# 3.4.34 to 3.5.27, and `false` rolls them back. If the gate is unset, each Etcd keeps its current version, and a new Etcd
+# gets the latest patch of 3.5.
 featureGates: {}
 
 # Overrides or adds single member images. Each entry has a name, and either ref or repository and tag. It replaces the

@@ -15,7 +15,7 @@ pub enum Gate {
     /// etcd runs in a container that gets its configuration from the sidecar. Always enabled.
     UseEtcdWrapper,
     /// Selects the version of Etcds that specify none: the next version if true, the base version if false, and the
-    /// running version if unset.
+    /// running version, or the default of a new Etcd, if unset.
     UpgradeEtcdVersion,
 }
 

@@ -15,7 +15,7 @@ use crate::schema::{DURATION, rule};
 pub struct Upgrade {
     /// Overrides the operator's upgrade feature gate for this Etcd: `true` selects the newer etcd version, and `false`
     /// selects the older version, with a rollback if necessary. Default: the value of the feature gate. If neither is
-    /// set, the cluster keeps its current version.
+    /// set, the cluster keeps its current version, and a new cluster gets the latest patch version of etcd 3.5.
     pub enabled: Option<bool>,
     /// etcd minor version to run, such as `"3.6"`. The operator upgrades or rolls back, one minor version at a time, to
     /// the latest patch version in its image vector. Takes precedence over `enabled` and the operator's configuration.

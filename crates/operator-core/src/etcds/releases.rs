@@ -14,9 +14,9 @@ use crate::render::{Images, Release, checksum};
 /// The available etcd versions, with their images.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Releases {
-    /// The default version.
+    /// The version that the feature gate `UpgradeEtcdVersion` selects if it is `false`.
     pub base: (Version, Images),
-    /// The version that the feature gate `UpgradeEtcdVersion` selects.
+    /// The version that the feature gate `UpgradeEtcdVersion` selects if it is `true`.
     pub next: (Version, Images),
     /// The versions after `next`, in ascending order.
     later: Vec<(Version, Images)>,

@@ -22,8 +22,6 @@
 
 mod inputs;
 mod path;
-#[cfg(test)]
-mod previous;
 mod target;
 mod template;
 #[cfg(test)]

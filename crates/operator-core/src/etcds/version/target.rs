@@ -118,15 +118,15 @@ fn minor_version_of_operator(inputs: &VersionInputs<'_>, _: Option<Version>) -> 
     applies.then_some(Request::LatestPatch(minor))
 }
 
-/// The gate covers only its own two minor versions, and never rolls back a cluster that is beyond them.
+/// The gate covers only its own two minor versions, and enabling it never lowers a version.
 fn feature_gate(inputs: &VersionInputs<'_>, current: Option<Version>) -> Option<Request> {
     let releases = inputs.catalog.releases;
     let selected = inputs.gates.release(inputs.spec.upgrade.enabled)?;
-    let applies = match current.map(|it| releases.release_for(it)) {
-        Some(Release::Later(version)) => {
-            version.minor == releases.next.0.minor && selected == Release::Base
-        }
-        Some(Release::Base | Release::Next) | None => true,
+    let next = releases.next.0;
+    let applies = match current {
+        None => true,
+        Some(current) if selected == Release::Base => current.minor <= next.minor,
+        Some(current) => current <= next,
     };
     applies.then_some(Request::Exact(releases.of(selected).0))
 }
@@ -155,7 +155,7 @@ fn configured_version(
     let offered = match (requested, current) {
         (Some(requested), _) => requested,
         (None, Some(current)) => closest_patch(catalog, current).unwrap_or(current),
-        (None, None) => catalog.releases.base.0,
+        (None, None) => default_version(catalog),
     };
 
     // etcd-druid can ship a later patch than the image vector has. A gate or a minor version requests no particular
@@ -170,6 +170,17 @@ fn configured_version(
         }
         Some(_) | None => offered,
     }
+}
+
+/// Returns the version of a new Etcd for which no setting selects one.
+fn default_version(catalog: Catalog<'_>) -> Version {
+    let releases = catalog.releases;
+    // Until the members report the version of such an image, they need a configuration that every version accepts.
+    if catalog.is_untagged() {
+        return releases.base.0;
+    }
+    let latest = releases.latest(releases.next.0.minor);
+    releases.of(latest.unwrap_or(Release::Next)).0
 }
 
 /// Returns `requested` if it is approved, or else the last approved version.

@@ -23,28 +23,28 @@ const SIX: Version = Version::new(3, 6, 15);
 const SEVEN: Version = Version::new(3, 7, 2);
 
 /// Owns the [`VersionInputs`].
-pub(super) struct Case {
-    pub(super) spec: Spec,
-    pub(super) releases: Releases,
-    pub(super) custom: Option<&'static str>,
-    pub(super) pinned: PinnedImages,
-    pub(super) minor: Option<Minor>,
-    pub(super) gates: Gates,
-    pub(super) approval: Approval,
-    pub(super) set: Option<StatefulSet>,
-    pub(super) pods: Vec<Pod>,
-    pub(super) running: Vec<Version>,
-    pub(super) evidence: VersionEvidence,
-    pub(super) revisions: RevisionHistory,
-    pub(super) record: Option<Record>,
-    pub(super) predecessor: Option<Predecessor>,
-    pub(super) last_approved: Option<Version>,
-    pub(super) taken_over: Option<Version>,
+struct Case {
+    spec: Spec,
+    releases: Releases,
+    custom: Option<&'static str>,
+    pinned: PinnedImages,
+    minor: Option<Minor>,
+    gates: Gates,
+    approval: Approval,
+    set: Option<StatefulSet>,
+    pods: Vec<Pod>,
+    running: Vec<Version>,
+    evidence: VersionEvidence,
+    revisions: RevisionHistory,
+    record: Option<Record>,
+    predecessor: Option<Predecessor>,
+    last_approved: Option<Version>,
+    taken_over: Option<Version>,
 }
 
 impl Case {
     /// A new Etcd without any setting, whose operator reconciles automatically.
-    pub(super) fn new() -> Self {
+    fn new() -> Self {
         let etcd = json!({
             "metadata": { "name": "main", "namespace": "n", "uid": "u" },
             "spec": { "replicas": 3, "labels": {}, "etcd": {}, "backup": {} },
@@ -84,8 +84,8 @@ impl Case {
         self
     }
 
-    pub(super) fn with_inputs<T>(&self, decide: fn(&VersionInputs<'_>) -> T) -> T {
-        decide(&VersionInputs {
+    fn resolve(&self) -> Versions {
+        Versions::resolve(&VersionInputs {
             spec: &self.spec,
             catalog: Catalog {
                 releases: &self.releases,
@@ -107,10 +107,6 @@ impl Case {
         })
     }
 
-    fn resolve(&self) -> Versions {
-        self.with_inputs(Versions::resolve)
-    }
-
     fn template(&self) -> (Version, VersionSource) {
         let versions = self.resolve();
         (versions.template, versions.source)
@@ -126,12 +122,12 @@ fn releases(later: &[Version]) -> Releases {
     Releases::new(&ImageVector::default().overridden_by(overrides)).unwrap()
 }
 
-pub(super) fn gates(gate: Option<bool>) -> Gates {
+fn gates(gate: Option<bool>) -> Gates {
     let gate = gate.map(|on| ("UpgradeEtcdVersion".to_owned(), on));
     Gates::new(&gate.into_iter().collect()).unwrap()
 }
 
-pub(super) fn set(etcd: &str, sidecar: &str) -> StatefulSet {
+fn set(etcd: &str, sidecar: &str) -> StatefulSet {
     let containers = json!([
         { "name": "etcd", "image": etcd }, { "name": "backup-restore", "image": sidecar },
     ]);
@@ -145,7 +141,7 @@ pub(super) fn set(etcd: &str, sidecar: &str) -> StatefulSet {
     .unwrap()
 }
 
-pub(super) fn pod(image: &str) -> Pod {
+fn pod(image: &str) -> Pod {
     from_value(json!({
         "metadata": { "generation": 1 },
         "spec": { "containers": [{ "name": "etcd", "image": image }] },
@@ -154,7 +150,7 @@ pub(super) fn pod(image: &str) -> Pod {
 }
 
 /// Returns an unfinished attempt. `touched` is whether it has restarted a member.
-pub(super) fn attempt(from: Version, to: Version, touched: bool) -> Record {
+fn attempt(from: Version, to: Version, touched: bool) -> Record {
     Record {
         attempt: 1,
         from: MemberTemplate::plain(from),
@@ -271,6 +267,80 @@ fn spec_overrides_the_operator_and_a_minor_version_overrides_the_gate() {
 
         let settings = format!("{version:?} {enabled:?} {operator:?} {has}");
         assert_eq!(case.resolve().target, expected, "{settings}");
+    }
+}
+
+#[test]
+fn new_etcd_without_a_setting_gets_the_latest_patch_of_3_5() {
+    for (gate, later, expected) in [
+        (None, &[PATCH, FIVE, SIX][..], FIVE),
+        (None, &[], NEXT),
+        (Some(true), &[FIVE], NEXT),
+        (Some(false), &[FIVE], BASE),
+    ] {
+        let case = Case {
+            releases: releases(later),
+            gates: gates(gate),
+            ..Case::new()
+        };
+        assert_eq!(case.template(), (expected, VersionSource::Target));
+    }
+}
+
+#[test]
+fn existing_etcd_without_a_setting_keeps_its_version() {
+    for version in [BASE, NEXT, FIVE, SIX] {
+        let case = Case {
+            approval: Approval::Granted,
+            ..Case::on(version)
+        };
+        assert_eq!(case.resolve().target, version);
+    }
+}
+
+#[test]
+fn recreated_etcd_keeps_its_minor_version() {
+    let five = Some(NEXT.minor);
+    for (data, recorded_version, gate, expected) in [
+        (Some(BASE.minor), None, None, BASE),
+        (five, None, None, FIVE),
+        (five, Some(NEXT), None, FIVE),
+        (None, Some(NEXT), None, FIVE),
+        (five, None, Some(true), NEXT),
+        (five, Some(FIVE), Some(true), FIVE),
+        // The engine then rolls the members back.
+        (five, None, Some(false), FIVE),
+    ] {
+        let mut predecessor = Predecessor {
+            recorded_version,
+            ..Predecessor::default()
+        };
+        predecessor.data.version = data;
+        let case = Case {
+            predecessor: Some(predecessor),
+            gates: gates(gate),
+            ..Case::new()
+        };
+        let inputs = format!("{data:?} {recorded_version:?} {gate:?}");
+        assert_eq!(
+            case.template(),
+            (expected, VersionSource::Predecessor),
+            "{inputs}"
+        );
+    }
+}
+
+#[test]
+fn enabling_the_gate_lowers_no_patch_version() {
+    for later in [&[][..], &[FIVE]] {
+        for has in [PATCH, FIVE] {
+            let case = Case {
+                releases: releases(later),
+                gates: gates(Some(true)),
+                ..Case::on(has)
+            };
+            assert_eq!(case.resolve().target, has, "{later:?}");
+        }
     }
 }
 
