@@ -14,8 +14,9 @@
 //! - Raft works if only one end can connect, and the other end then reports the peer as inactive.
 //! - A connection attempt that times out after a later one has succeeded leaves a working peer inactive, until the next
 //!   reconnect (etcd #14523). A decision that waited for both ends without a limit could therefore wait forever.
-//! - Since 3.5, a peer stays active for minutes if the packets of an open connection are dropped (etcd #18052). The sidecars
-//!   therefore probe the links too, and an observer corrects the metric with their [`LinkProbes`].
+//! - From 3.5 until the patches 3.5.37, 3.6.18 and 3.7.5, peer connections have no timeouts, so a peer stays active for
+//!   minutes if the packets of an open connection are dropped (etcd #18052). The sidecars therefore probe the links too,
+//!   and an observer corrects the metric with their [`LinkProbes`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

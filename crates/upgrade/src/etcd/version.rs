@@ -327,7 +327,7 @@ struct Fault {
     fixed: &'static [Version],
 }
 
-/// Source: the changelogs of etcd 3.4.45, 3.5.36 and 3.6.17.
+/// Source: the changelogs of etcd 3.4.45, 3.5.37, 3.6.18 and 3.7.5.
 const FAULTS: &[Fault] = &[
     Fault {
         what: "receiving a snapshot during defragmentation can corrupt a member's database",
@@ -383,6 +383,54 @@ const FAULTS: &[Fault] = &[
             Version::new(3, 5, 33),
             Version::new(3, 6, 14),
             Version::new(3, 7, 1),
+        ],
+    },
+    Fault {
+        what: "the order in which the leader sends new entries to its followers lowers the performance",
+        fixed: &[Version::new(3, 7, 3)],
+    },
+    Fault {
+        what: "authorization is not checked during a NOSPACE or CORRUPT alarm",
+        fixed: &[Version::new(3, 5, 36)],
+    },
+    Fault {
+        what: "a leader that has removed itself can serve a stale read",
+        fixed: &[Version::new(3, 5, 36)],
+    },
+    Fault {
+        what: "--force-new-cluster can permanently break a member whose database is ahead of its WAL",
+        fixed: &[
+            Version::new(3, 5, 36),
+            Version::new(3, 6, 17),
+            Version::new(3, 7, 4),
+        ],
+    },
+    Fault {
+        what: "a member panics at its start on v2 entries with member attributes in its WAL",
+        fixed: &[Version::new(3, 7, 4)],
+    },
+    Fault {
+        what: "an empty range_end bypasses RBAC",
+        fixed: &[
+            Version::new(3, 5, 37),
+            Version::new(3, 6, 18),
+            Version::new(3, 7, 5),
+        ],
+    },
+    Fault {
+        what: "the data directory is not synced after a defragmentation has replaced the database",
+        fixed: &[
+            Version::new(3, 5, 37),
+            Version::new(3, 6, 18),
+            Version::new(3, 7, 5),
+        ],
+    },
+    Fault {
+        what: "peer connections have no read and write timeouts",
+        fixed: &[
+            Version::new(3, 5, 37),
+            Version::new(3, 6, 18),
+            Version::new(3, 7, 5),
         ],
     },
 ];

@@ -442,7 +442,7 @@ fn learner_that_never_started_is_reported_by_id() {
 
 #[test]
 fn known_issues_are_a_warning_that_names_the_fixed_version() {
-    for (from, to, better) in [(OLD, NEW, "3.5.35"), (NEW, OLD, "3.4.42")] {
+    for (from, to, better) in [(OLD, NEW, "prefer 3.5.37"), (NEW, OLD, "3.4.42")] {
         let scenario = healthy(from, to);
         allowed(&scenario);
         let warnings = scenario.judge().warnings;
@@ -450,7 +450,7 @@ fn known_issues_are_a_warning_that_names_the_fixed_version() {
     }
     assert_eq!(healthy(NEW, NEW).judge().warnings.len(), 1);
     assert!(
-        healthy(OLD, Version::new(3, 5, 36))
+        healthy(OLD, Version::new(3, 5, 37))
             .judge()
             .warnings
             .is_empty()
