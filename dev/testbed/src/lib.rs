@@ -3,7 +3,6 @@
 
 pub mod cluster;
 pub mod deploy;
-mod go;
 pub mod install;
 pub mod promtool;
 pub mod relay;

@@ -7,6 +7,7 @@ pub mod debian;
 pub mod etcd;
 pub mod etcd_versions;
 pub mod fetch;
+pub mod go;
 pub mod image;
 pub mod packages;
 pub mod step_times;

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use super::tools::{ToolsError, store};
-use crate::go::Programs;
+use xtask::go::Programs;
 
 /// Returns a command for `versitygw`, an S3 server that stores objects as files.
 pub fn versitygw() -> Result<Command, ToolsError> {

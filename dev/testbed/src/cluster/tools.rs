@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use thiserror::Error;
 use xtask::packages::{Package, PackageError, Packages};
 
-use crate::go::{self, GoError, Module, Programs};
+use xtask::go::{self, GoError, Module, Programs};
 
 /// The environment variable that names a directory of binaries to use instead of downloading them.
 const VARIABLE: &str = "DRUID_KUBERNETES";

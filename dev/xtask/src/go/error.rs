@@ -2,8 +2,8 @@
 
 use std::io;
 
+use crate::cache::CacheError;
 use thiserror::Error;
-use xtask::cache::CacheError;
 
 #[derive(Debug, Error)]
 pub enum GoError {

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use sha2::{Digest as _, Sha256};
 
-use xtask::cache::{Cache, file};
+use crate::cache::{Cache, file};
 
 use super::error::GoError;
 use super::progress::Progress;
@@ -57,7 +57,7 @@ impl Recipe {
             add(&std::fs::read(&path).map_err(file(&path))?);
         }
         let hash = hash.finalize();
-        Ok(xtask::hex(&hash.as_slice()[..8]))
+        Ok(crate::hex(&hash.as_slice()[..8]))
     }
 
     fn go(&self, arguments: &[&str]) -> Command {

@@ -1,4 +1,4 @@
-//! Builds and caches the Go binaries that tests use. `build` runs the compiler, `progress` reports progress, and
+//! Builds and caches the Go binaries that tests and development images use. `build` runs the compiler, `progress` reports progress, and
 //! `release` checks the Go version.
 
 mod build;
@@ -8,27 +8,27 @@ mod release;
 
 use std::path::{Path, PathBuf};
 
-pub(crate) use error::GoError;
-use xtask::cache::Cache;
+use crate::cache::Cache;
+pub use error::GoError;
 
 /// A Go module of this repository.
 #[derive(Debug)]
-pub(crate) struct Module {
+pub struct Module {
     /// Used in the name of the cache directory.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// Relative to the repository root.
-    pub(crate) directory: &'static str,
+    pub directory: &'static str,
     /// The build tags.
-    pub(crate) tags: &'static str,
+    pub tags: &'static str,
 }
 
 /// Binaries that are built together.
 #[derive(Debug)]
-pub(crate) struct Programs {
+pub struct Programs {
     /// A description for messages.
-    pub(crate) what: &'static str,
+    pub what: &'static str,
     /// Main packages. Each binary is named after the last segment of its package path.
-    pub(crate) packages: &'static [&'static str],
+    pub packages: &'static [&'static str],
 }
 
 impl Programs {
@@ -44,7 +44,7 @@ impl Programs {
 }
 
 /// Returns the directory with a module's binaries, after building the missing ones under the cache lock.
-pub(crate) fn built(module: &Module, wanted: &[Programs]) -> Result<PathBuf, GoError> {
+pub fn built(module: &Module, wanted: &[Programs]) -> Result<PathBuf, GoError> {
     let source = crate::root().join(module.directory);
     let what = wanted.first().map_or(module.name, |it| it.what);
     let go = release::of(&source, what)?;

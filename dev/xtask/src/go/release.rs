@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-use xtask::cache::file;
+use crate::cache::file;
 
 use super::error::GoError;
 
