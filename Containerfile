@@ -1,7 +1,7 @@
 # Builds an image with druid and one etcd version. It contains the same files as `cargo xtask image --archives`:
 #
-#   podman build --timestamp 0 --build-arg ETCD=3.5.34 --tag druid:etcd-3.5.34 .
-#   docker build --file Containerfile --build-arg ETCD=3.5.34 --tag druid:etcd-3.5.34 .
+#   podman build --timestamp 0 --build-arg ETCD=3.5.37 --tag druid:etcd-3.5.37 .
+#   docker build --file Containerfile --build-arg ETCD=3.5.37 --tag druid:etcd-3.5.37 .
 #
 # etcd's release archives are read from archives/, or downloaded from GitHub if missing.
 # For a version that charts/druid/files/etcd-versions.txt does not list, also pass the SHA-256 of its archive:
@@ -23,7 +23,7 @@ RUN cargo xtask image --compile-only && mv target/release/druid target/debug/xta
 
 # This stage does not run cargo, so it cannot compile again.
 FROM compile AS build
-ARG ETCD=3.5.34
+ARG ETCD=3.5.37
 ARG ETCD_SHA256=
 COPY charts/druid/files/etcd-versions.txt charts/druid/files/
 # archives/ is optional, and COPY fails for a missing source.

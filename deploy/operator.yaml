@@ -50,7 +50,7 @@ spec:
           name: druid-config
       containers:
       - name: druid
-        image: "druid.local/druid:etcd-3.5.34"
+        image: "druid.local/druid:etcd-3.5.37"
         imagePullPolicy: IfNotPresent
         args:
         - operator

@@ -33,6 +33,12 @@ jobs:
       with:
         persist-credentials: false
     - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+    # A test release builds the latest etcd patches from source.
+    - uses: actions/setup-go@v6
+      if: env.TEST
+      with:
+        go-version: "1.27"
+        cache: false
     - run: cargo xtask release --tag "$GITHUB_REF_NAME" ${TEST:+--test} --build-only --rehearse
     - uses: actions/upload-artifact@v7
       with:

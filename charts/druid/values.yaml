@@ -10,10 +10,10 @@
 # if a default would replace the images.
 memberImages: {}
 
-# The operator's image. Default: the image of memberImages, or of the release, with etcd 3.5.34.
+# The operator's image. Default: the image of memberImages, or of the release, with etcd 3.5.37.
 image:
   # repository: registry.example/druid
-  # tag: etcd-3.5.34
+  # tag: etcd-3.5.37
   imagePullPolicy: IfNotPresent
 
 # Registry credentials, as in any pod: `[{ name: regcred }]`. Members and Jobs use Secrets of the same names in

@@ -54,7 +54,7 @@ release's images.
 {{- $name := toString .name -}}
 {{- $hasVersion := regexMatch "^etcd.*3\\.[0-9]" $name -}}
 {{- if and $hasVersion (not (regexMatch "^etcd-wrapper-3\\.([5-9]|[1-9][0-9])\\.(0|[1-9][0-9]*)$" $name)) -}}
-{{- fail (printf "imageVectorOverwrite: the operator does not use the entry %q; to add a version of etcd 3.5 or later, use a name such as etcd-wrapper-3.5.35, and for etcd 3.4, replace the entry etcd-wrapper" $name) -}}
+{{- fail (printf "imageVectorOverwrite: the operator does not use the entry %q; to add a version of etcd 3.5 or later, use a name such as etcd-wrapper-3.5.38, and for etcd 3.4, replace the entry etcd-wrapper" $name) -}}
 {{- end -}}
 {{- end -}}
 {{- end }}

@@ -19,7 +19,8 @@ use xtask::command::CommandError;
 pub use generate::manifests;
 
 use crate::cluster::ToolsError;
-use crate::image::{self, OPERATOR_RELEASE, RELEASES, VENDORED_RELEASES};
+use crate::etcd::DEVELOPMENT_RELEASES;
+use crate::image::{self, OPERATOR_RELEASE, RELEASES};
 
 /// The chart's directory, relative to the repository root.
 pub const CHART: &str = "charts/druid";
@@ -128,7 +129,7 @@ impl Build {
 }
 
 fn later_versions() -> impl Iterator<Item = &'static str> {
-    VENDORED_RELEASES
+    DEVELOPMENT_RELEASES
         .into_iter()
         .filter(|it| !RELEASES.contains(it))
 }

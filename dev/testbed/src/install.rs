@@ -12,8 +12,8 @@ use xtask::command::{Profile, build_druid};
 use xtask::root;
 
 use crate::deploy::{self, Build, CONFIG_MAP, NAME, NAMESPACE};
-use crate::image;
 use crate::target::{self, Target};
+use crate::{etcd, image};
 
 /// How long the operator may take to be ready.
 const READY: &str = "--timeout=120s";
@@ -67,7 +67,11 @@ impl Images {
             } else {
                 Profile::Release
             };
-            image::druid(&build_druid(profile)?, &image::VENDORED_RELEASES, &archive)?;
+            image::druid(
+                &build_druid(profile)?,
+                &etcd::DEVELOPMENT_RELEASES,
+                &archive,
+            )?;
         }
         Ok(archive)
     }

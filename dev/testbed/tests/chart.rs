@@ -15,7 +15,8 @@ use serde_json::{Map, Value, json};
 use test_support::docs::{Block, arguments, blocks, example};
 use testbed::cluster;
 use testbed::deploy::{self, Build, NAME, NAMESPACE, monitoring};
-use testbed::image::VENDORED_RELEASES;
+use testbed::etcd::DEVELOPMENT_RELEASES;
+use testbed::image::{OPERATOR_RELEASE, RELEASES};
 
 /// Objects by kind and name.
 type Objects = BTreeMap<(String, String), Value>;
@@ -502,13 +503,13 @@ fn member_repository_selects_every_image_unless_it_is_overridden() {
     let mut values = json!({ "memberImages": { "repository": build.repository } });
     let objects = rendered(&values);
     // `cargo xtask deploy` has images only of the versions that the tests run.
-    let mut vendored = member_images(&objects);
-    vendored.retain(|entry| {
-        VENDORED_RELEASES
+    let mut available = member_images(&objects);
+    available.retain(|entry| {
+        DEVELOPMENT_RELEASES
             .iter()
             .any(|it| entry["etcdVersion"] == *it)
     });
-    assert_eq!(vendored, member_images(&expected));
+    assert_eq!(available, member_images(&expected));
     assert_eq!(container(&objects), container(&expected));
 
     let own = json!({ "name": "alpine", "tag": "3" });
@@ -517,9 +518,10 @@ fn member_repository_selects_every_image_unless_it_is_overridden() {
     let objects = rendered(&values);
     let images = member_images(&objects);
     assert_eq!(images[0], own);
-    assert_eq!(images[1]["ref"], build.image("3.5.34-r2"));
+    let operator_image = build.image(&format!("{OPERATOR_RELEASE}-r2"));
+    assert_eq!(images[1]["ref"], operator_image);
     assert_eq!(images[3]["ref"], build.image("3.4.34-r2"));
-    assert_eq!(container(&objects)["image"], build.image("3.5.34-r2"));
+    assert_eq!(container(&objects)["image"], operator_image);
 }
 
 /// Returns the images that the loop in local-cluster.md builds and loads.
@@ -587,10 +589,10 @@ fn rendered_with_file(file: &str, content: &str, values: &Value) -> Objects {
 
 fn rendered_release(values: &Value) -> Objects {
     let digest = json!(format!("sha256:{}", "0".repeat(64)));
-    let digests = VENDORED_RELEASES.map(|it| (it.to_owned(), digest.clone()));
+    let digests = DEVELOPMENT_RELEASES.map(|it| (it.to_owned(), digest.clone()));
     let release = json!({
         "repository": "r.example/release",
-        "tagSuffix": "-druid-0.1.0",
+        "tagSuffix": concat!("-druid-", env!("CARGO_PKG_VERSION")),
         "digests": Map::from_iter(digests),
     });
     rendered_with_file("files/release.json", &release.to_string(), values)
@@ -606,10 +608,14 @@ fn documented_values_add_a_patch_version_and_keep_the_other_images() {
 
     let mut images = member_images(&after);
     let vector = ImageVector::parse(&json!({ "images": images })).unwrap();
-    let versions: Vec<_> = vector.later().iter().map(ToString::to_string).collect();
-    assert_eq!(versions, ["3.5.34", "3.5.35", "3.6.15", "3.7.2"]);
+    let versions: BTreeSet<_> = vector.later().iter().map(ToString::to_string).collect();
+    let listed = DEVELOPMENT_RELEASES
+        .into_iter()
+        .filter(|it| !RELEASES.contains(it));
+    let expected: BTreeSet<_> = listed.chain(["3.5.38"]).map(str::to_owned).collect();
+    assert_eq!(versions, expected);
 
-    images.retain(|entry| entry["name"] != "etcd-wrapper-3.5.35");
+    images.retain(|entry| entry["name"] != "etcd-wrapper-3.5.38");
     assert_eq!(images, member_images(&before));
     assert_eq!(container(&after), container(&before));
 }
@@ -617,8 +623,8 @@ fn documented_values_add_a_patch_version_and_keep_the_other_images() {
 #[test]
 fn misspelled_entry_for_a_version_is_refused_by_name() {
     for name in [
-        "etcd-3.5.35",
-        "etcd-wrapper-v3.5.35",
+        "etcd-3.5.38",
+        "etcd-wrapper-v3.5.38",
         "etcd-wrapper-3.5",
         "etcd-wrapper-3.4.45",
     ] {

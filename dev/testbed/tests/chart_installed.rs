@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use test_support::cluster::Cluster;
 use test_support::kube_api::etcd_druid::like_etcd_druid;
 use testbed::deploy::{CHART, NAME, NAMESPACE};
-use testbed::image::VENDORED_RELEASES;
+use testbed::etcd::DEVELOPMENT_RELEASES;
 
 /// The directories of the chart of a clone, and of a released chart whose images are in `r.example/release`.
 const CLONE: &str = "clone";
@@ -37,10 +37,10 @@ impl Setup {
             xtask::command::succeed(copy.arg(charts.path().join(chart))).unwrap();
         }
         let digest = json!(format!("sha256:{}", "0".repeat(64)));
-        let digests = VENDORED_RELEASES.map(|it| (it.to_owned(), digest.clone()));
+        let digests = DEVELOPMENT_RELEASES.map(|it| (it.to_owned(), digest.clone()));
         let release = json!({
             "repository": "r.example/release",
-            "tagSuffix": "-druid-0.1.0",
+            "tagSuffix": concat!("-druid-", env!("CARGO_PKG_VERSION")),
             "digests": Map::from_iter(digests),
         });
         let file = charts.path().join(RELEASE).join("files/release.json");

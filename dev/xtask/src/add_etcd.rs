@@ -13,7 +13,7 @@ use xtask::root;
 /// charts/druid/files/etcd-versions.txt. The feature gate keeps its two versions.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// The version, such as 3.5.35
+    /// The version, such as 3.5.38
     version: Version,
     /// The URL of etcd's releases, or of a mirror that you trust
     #[arg(long, value_name = "URL", default_value = DOWNLOAD_URL)]

@@ -16,9 +16,7 @@ use thiserror::Error;
 
 pub use archive::architecture;
 use archive::{Content, Entry, Image, Layer};
-pub use etcd::{
-    EtcdError, OPERATOR_RELEASE, RELEASES, VENDORED_RELEASES, of_archives, vendored_etcd,
-};
+pub use etcd::{EtcdError, OPERATOR_RELEASE, RELEASES, development_etcd, of_archives};
 
 /// The UID and GID that containers run as.
 const USER: u32 = 65532;
@@ -69,9 +67,9 @@ pub fn default_archive() -> PathBuf {
     crate::root().join("target/image/druid.tar")
 }
 
-/// Writes an archive with one test image per etcd version, using the vendored etcd binaries.
+/// Writes an archive with one test image per etcd version, using the binaries of [`crate::etcd`].
 pub fn druid(program: &Path, releases: &[&str], archive: &Path) -> Result<(), ImageError> {
-    let etcds = releases.iter().map(|it| Ok((*it, vendored_etcd(it)?)));
+    let etcds = releases.iter().map(|it| Ok((*it, development_etcd(it)?)));
     let etcds = etcds.collect::<Result<Vec<_>, EtcdError>>()?;
     let mut config = config();
     if let Some(variables) = config["Env"].as_array_mut() {

@@ -7,7 +7,7 @@ use std::process::{Command, ExitCode};
 
 use xtask::command::{CommandError, Profile, build, build_auditable, build_druid, exec};
 use xtask::etcd_versions::{EtcdVersions, InvalidVersion, ListError, Version};
-use xtask::{image, root};
+use xtask::{etcd, image, root};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Image {
@@ -55,7 +55,7 @@ fn selected_versions(options: &Image) -> Result<Vec<String>, ListError> {
     } else if options.archives.is_some() {
         Ok(EtcdVersions::load()?.versions())
     } else {
-        Ok(image::VENDORED_RELEASES.map(str::to_owned).to_vec())
+        Ok(etcd::DEVELOPMENT_RELEASES.map(str::to_owned).to_vec())
     }
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn run(options: &Image) -> Result<ExitCode, Box<dyn Error>> {
         let sha256 = options.sha256.get(index).map(String::as_str);
         let program = match &options.archives {
             Some(archives) => image::of_archives(release, sha256, archives, scratch.path()),
-            None => image::vendored_etcd(release),
+            None => image::development_etcd(release),
         };
         program.map(|program| (release.as_str(), program))
     });

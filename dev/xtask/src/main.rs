@@ -17,7 +17,7 @@ use xtask::command::{Profile, build, exec};
 use xtask::etcd;
 
 /// Developer commands for druid. They require Rust, and Go for anything that involves Kubernetes. The etcd binaries
-/// come from Cargo dependencies.
+/// come from Cargo dependencies, except the latest patches, which Go builds.
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", max_term_width = 100)]
 #[command(after_help = "Start with `cargo xtask rehearse`.")]
@@ -85,7 +85,9 @@ enum Task {
     Manifests(Rest),
     /// Compare rendered objects with the output of etcd-druid v0.37.1
     Goldens(Rest),
-    /// Print the path of an etcd binary: 3.4.34, 3.5.27, 3.5.34, 3.6.15 or 3.7.2
+    /// Print the path of an etcd binary
+    ///
+    /// 3.4.34, 3.5.27, 3.5.34, 3.6.15 and 3.7.2 come from crates. Go builds 3.5.37, 3.6.18 and 3.7.5 on first use.
     ///
     /// Example: `$(cargo xtask etcd 3.5.27) --version`.
     Etcd {

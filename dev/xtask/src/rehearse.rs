@@ -32,17 +32,60 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error
     Ok(exec(druid)?)
 }
 
-/// The later etcd versions between `--from` and `--to` for which the arguments name no binary.
+/// The numbers of a minor version or a patch version.
+type Numbers = Vec<u16>;
+
+const OLDEST_MINOR: [u16; 2] = [3, 4];
+const ANY_LATER_MINOR: [u16; 2] = [3, u16::MAX];
+
+/// The later etcd versions that the rehearsal can need, and for which the arguments name no binary.
 fn missing_versions(args: &[String]) -> Vec<&'static str> {
-    let from = values(args, "--from").next().unwrap_or("3.4.34");
-    let to = values(args, "--to").next().unwrap_or("3.5.27");
-    let mut versions = etcd::later_versions(from, to);
-    versions.retain(|version| {
-        let (prefix, file) = (format!("{version}="), format!("etcd-{version}"));
-        !values(args, "--etcd").any(|it| it.starts_with(&prefix))
-            && !values(args, "--etcd-dir").any(|it| Path::new(it).join(&file).exists())
-    });
-    versions
+    let Some([lowest, highest]) = version_range(args) else {
+        return Vec::new();
+    };
+    let is_in_range = |version: &str| {
+        // A minor version as the upper end includes its patches.
+        parse_numbers(version)
+            .is_some_and(|it| lowest <= it && (it <= highest || it.starts_with(&highest)))
+    };
+    etcd::on_demand_versions()
+        .into_iter()
+        .filter(|version| is_in_range(version) && !is_given(args, version))
+        .collect()
+}
+
+/// Follows the defaults of `druid rehearse`. Returns `None` if the workspace's two binaries suffice, or if druid will
+/// reject a version.
+fn version_range(args: &[String]) -> Option<[Numbers; 2]> {
+    let has_store = values(args, "--from-store").next().is_some();
+    let mut ends = match (values(args, "--from").next(), values(args, "--to").next()) {
+        (Some(from), Some(to)) => [parse_numbers(from)?, parse_numbers(to)?],
+        (None, Some(to)) => [OLDEST_MINOR.to_vec(), parse_numbers(to)?],
+        (Some(from), None) => {
+            let from = parse_numbers(from)?;
+            let next_minor = vec![*from.first()?, from.get(1)?.checked_add(1)?];
+            [from, next_minor]
+        }
+        // Only the restore shows the version of a backup.
+        (None, None) if has_store => [OLDEST_MINOR.to_vec(), ANY_LATER_MINOR.to_vec()],
+        (None, None) => return None,
+    };
+    ends.sort();
+    Some(ends)
+}
+
+fn parse_numbers(version: &str) -> Option<Numbers> {
+    let parts = version.trim_start_matches('v').split('.');
+    parts.map(|it| it.parse().ok()).collect()
+}
+
+/// Returns whether `--etcd` or `--etcd-dir` has this version, or `--etcd` has a binary for its minor version.
+fn is_given(args: &[String], version: &str) -> bool {
+    let is_named = values(args, "--etcd")
+        .filter_map(|value| Some(value.split_once('=')?.0))
+        .any(|named| version == named || version.starts_with(&format!("{named}.")));
+    let file = format!("etcd-{version}");
+    is_named || values(args, "--etcd-dir").any(|dir| Path::new(dir).join(&file).exists())
 }
 
 /// The values of `--flag value` and `--flag=value`.
@@ -76,6 +119,13 @@ mod tests {
             ("--to 3.7.2", "3.5.34 3.6.15 3.7.2"),
             ("--from=3.6.15 --to=3.7.2", "3.6.15 3.7.2"),
             ("--to 3.6.15 --etcd 3.6.15=/etcd", "3.5.34"),
+            ("--to 3.5.27", ""),
+            ("--to 3.6", "3.5.34 3.6.15"),
+            ("--to 3.6 --etcd 3.6=/etcd", "3.5.34"),
+            ("--from 3.6", "3.6.15 3.7.2"),
+            ("--from 3.x", ""),
+            ("--from-store /backups", "3.5.34 3.6.15 3.7.2"),
+            ("--from-store /backups --to 3.5", "3.5.34"),
         ] {
             let args: Vec<_> = args.split(' ').map(str::to_owned).collect();
             assert_eq!(missing_versions(&args).join(" "), expected, "{args:?}");

@@ -19,8 +19,8 @@ mod signatures;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
+use xtask::etcd::DEVELOPMENT_RELEASES;
 use xtask::etcd_versions::EtcdVersions;
-use xtask::image::VENDORED_RELEASES;
 use xtask::root;
 
 use self::build::Build;
@@ -171,7 +171,7 @@ fn version(is_test: bool, tag: Option<&str>) -> Result<String> {
 /// Returns the etcd versions that get an image, in ascending order.
 fn etcd_versions(is_test: bool) -> Result<Vec<String>> {
     if is_test {
-        return Ok(VENDORED_RELEASES.map(str::to_owned).to_vec());
+        return Ok(DEVELOPMENT_RELEASES.map(str::to_owned).to_vec());
     }
     Ok(EtcdVersions::load()?.versions())
 }

@@ -126,7 +126,7 @@ fn image_examples_build_push_and_sign() {
     for release in image::RELEASES {
         let (druid, etcd) = (
             env!("CARGO_BIN_EXE_druid"),
-            image::vendored_etcd(release).unwrap(),
+            image::development_etcd(release).unwrap(),
         );
         image::druid_files(Path::new(druid), &etcd, &here.join(release).join("image")).unwrap();
     }
@@ -169,10 +169,10 @@ fn image_examples_build_push_and_sign() {
 /// Publishes the binary of 3.4.34 as the official archive of the guide's version, so that it differs from the binary
 /// in the base image. Returns the URL of that release.
 fn publish_etcd(here: &Path) -> String {
-    let publish = "mkdir -p site/etcd-v3.5.35-linux-amd64
-        cp 3.4.34/image/usr/local/bin/etcd site/etcd-v3.5.35-linux-amd64
+    let publish = "mkdir -p site/etcd-v3.5.38-linux-amd64
+        cp 3.4.34/image/usr/local/bin/etcd site/etcd-v3.5.38-linux-amd64
         cd site
-        tar -czf etcd-v3.5.35-linux-amd64.tar.gz etcd-v3.5.35-linux-amd64
+        tar -czf etcd-v3.5.38-linux-amd64.tar.gz etcd-v3.5.38-linux-amd64
         sha256sum *.tar.gz >SHA256SUMS";
     run_in(here, publish, 0);
     format!("file://{}/site", here.display())
@@ -182,7 +182,7 @@ fn publish_etcd(here: &Path) -> String {
 fn add_a_patch_version(here: &Path, environment: &str, registry: &Registry) {
     let (site, address) = (publish_etcd(here), registry.address.as_str());
     let ours = ("registry.example", address);
-    let official = "https://github.com/etcd-io/etcd/releases/download/v3.5.35";
+    let official = "https://github.com/etcd-io/etcd/releases/download/v3.5.38";
     let operator_image = format!("echo {address}/druid:etcd-3.5.27");
     let query = "kubectl -n druid-system get deployment druid -o 'jsonpath={..image}'";
 
@@ -196,10 +196,10 @@ fn add_a_patch_version(here: &Path, environment: &str, registry: &Registry) {
         example("guides/images.md", "build --file", &[ours]),
         example(
             "guides/images.md",
-            "push registry.example/druid:etcd-3.5.35",
+            "push registry.example/druid:etcd-3.5.38",
             &[ours],
         ),
-        format!("crane export {address}/druid:etcd-3.5.35 - | tar -x usr/local/bin"),
+        format!("crane export {address}/druid:etcd-3.5.38 - | tar -x usr/local/bin"),
         "cmp usr/local/bin/druid ../3.5.27/image/usr/local/bin/druid".to_owned(),
         "usr/local/bin/etcd --version".to_owned(),
     ];

@@ -61,7 +61,7 @@ impl Cluster {
     /// Loads the image [`Self::image`] of `label`, with the binary `druid` and the etcd of `release`. Returns its name.
     pub fn load_image_with(&self, druid: &Path, label: &str, release: &str) -> String {
         let archive = self.layout().directory().join(format!("{label}.tar"));
-        let etcd = [(label, image::vendored_etcd(release).unwrap())];
+        let etcd = [(label, image::development_etcd(release).unwrap())];
         image::druid_with(druid, &etcd, &archive).unwrap();
         self.the_node().load(&archive).unwrap();
         std::fs::remove_file(archive).unwrap();

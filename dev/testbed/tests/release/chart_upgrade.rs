@@ -9,6 +9,7 @@ use druid_operator_core::render::Release;
 use serde_json::{Value, json};
 use testbed::cluster::Node;
 use testbed::deploy::{self, Build};
+use testbed::etcd::LATEST_PATCHES;
 use testbed::image;
 
 use crate::user::User;
@@ -84,7 +85,7 @@ fn installation_with_etcd_druids_images_keeps_them_until_it_opts_in() {
         "--reset-then-reuse-values --set imageVectorOverwrite.images[0].name=alpine,imageVectorOverwrite.images[0].tag=edge",
     ] {
         upgrade(&user, flags, &members);
-        assert!(image_vector(&user).contains("etcd-wrapper-3.7.2"));
+        assert!(image_vector(&user).contains(&format!("etcd-wrapper-{}", LATEST_PATCHES[2])));
     }
 }
 

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::Value;
 use test_support::docs::{arguments, example};
-use testbed::image::VENDORED_RELEASES;
+use testbed::etcd::DEVELOPMENT_RELEASES;
 
 use crate::registry::{Registry, VERSION};
 
@@ -16,7 +16,7 @@ fn release_is_complete_and_cannot_be_overwritten() {
     let build = format!("druid-{VERSION}-linux-amd64");
 
     let (images, manifest) = (read("images.txt"), read("install.yaml"));
-    for etcd in VENDORED_RELEASES {
+    for etcd in DEVELOPMENT_RELEASES {
         let tag = format!(":etcd-{etcd}-druid-{VERSION}@sha256:");
         let image = images.lines().find(|it| it.contains(&tag)).unwrap();
         assert!(manifest.contains(image), "{image}");

@@ -4,9 +4,12 @@ use test_support::docs::{Block, blocks, example, tutorial};
 use test_support::operator::writer::Writer;
 use test_support::operator::{etcd, eventually};
 use testbed::cluster::{COREDNS, Node};
+use testbed::etcd::LATEST_PATCHES;
 use testbed::packages::{Package, Packages};
 
 use crate::user::User;
+
+const LATEST_3_7: &str = LATEST_PATCHES[2];
 
 /// The first version in which the validation rules of CRDs are generally available.
 const OLDEST_KUBERNETES: Packages = Packages {
@@ -109,13 +112,13 @@ fn upgrade_and_recover(user: &User) {
 
 fn upgrade(user: &User) {
     let writer = Writer::start(user.client("main"));
-    user.run(
-        r#"kubectl patch etcd main --type merge -p '{"spec":{"upgrade":{"version":"3.7"}}}'
-        kubectl wait etcd/main --for=jsonpath={.status.upgrade.to}=3.7.2 --timeout=5m
-        kubectl wait etcd/main --for=jsonpath={.status.upgrade.phase}=Succeeded --timeout=5m"#,
-    );
+    user.run(r#"kubectl patch etcd main --type merge -p '{"spec":{"upgrade":{"version":"3.7"}}}'"#);
+    user.run(&format!(
+        "kubectl wait etcd/main --for=jsonpath={{.status.upgrade.to}}={LATEST_3_7} --timeout=5m
+        kubectl wait etcd/main --for=jsonpath={{.status.upgrade.phase}}=Succeeded --timeout=5m"
+    ));
     writer.finish();
-    assert_eq!(etcd::version(&user.client("main")).unwrap(), "3.7.2");
+    assert_eq!(etcd::version(&user.client("main")).unwrap(), LATEST_3_7);
 }
 
 fn assert_pulled_by_digest(user: &User) {
@@ -123,7 +126,7 @@ fn assert_pulled_by_digest(user: &User) {
     let pulls = user.run("kubectl get events -A --field-selector=reason=Pulling");
     // `kubectl run` has labeled the tutorial's client pod, whose image is not part of the release.
     let images = user.run("kubectl get pods -A -l '!run' -o jsonpath={.items[*].spec..image}");
-    assert!(images.contains(":etcd-3.7.2-"));
+    assert!(images.contains(&format!(":etcd-{LATEST_3_7}-")));
     for image in images.split_whitespace() {
         assert!(released.lines().any(|it| it == image), "{image}");
         assert!(pulls.contains(image), "{image}");

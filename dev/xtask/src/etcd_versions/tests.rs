@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use tempfile::NamedTempFile;
 
 use super::*;
-use crate::image::VENDORED_RELEASES;
+use crate::etcd::DEVELOPMENT_RELEASES;
 
 /// A patch version that etcd will not release, so the real list never has it.
 const NEW: &str = "3.5.900";
@@ -55,7 +55,7 @@ fn a_version_has_three_numbers() {
 #[test]
 fn list_has_the_versions_that_the_tests_run() {
     let versions = EtcdVersions::load().unwrap().versions();
-    for version in VENDORED_RELEASES {
+    for version in DEVELOPMENT_RELEASES {
         assert!(versions.iter().any(|it| it == version), "{version}");
     }
 }

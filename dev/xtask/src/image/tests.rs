@@ -51,8 +51,8 @@ fn unknown_version_is_rejected_with_the_known_versions() {
     let error = druid(Path::new(PROGRAM), &["3.3.0"], &archive).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "etcd 3.3.0 is not available; use one of 3.4.34, 3.5.27, 3.5.34, 3.6.15, 3.7.2, or pass --archives to use \
-         etcd's official archives"
+        "etcd 3.3.0 is not available; use one of 3.4.34, 3.5.27, 3.5.34, 3.5.37, 3.6.15, 3.6.18, 3.7.2, 3.7.5, or pass \
+         --archives to use etcd's official archives"
     );
     assert!(!archive.exists());
 }
@@ -202,7 +202,12 @@ fn image_binaries_run_in_a_chroot() {
     }
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().join("root");
-    druid_files(Path::new(PROGRAM), &vendored_etcd("3.5.27").unwrap(), &root).unwrap();
+    druid_files(
+        Path::new(PROGRAM),
+        &development_etcd("3.5.27").unwrap(),
+        &root,
+    )
+    .unwrap();
     for (program, argument, expected) in [
         ("druid", "/home", "nonroot"),
         ("etcd", "--version", "etcd Version: 3.5.27"),

@@ -124,7 +124,7 @@ impl Build {
         let mut binaries = Vec::new();
         for version in &self.etcd_versions {
             let binary = if is_test {
-                image::vendored_etcd(version)?
+                image::development_etcd(version)?
             } else {
                 image::of_archives(version, None, &root().join("archives"), scratch)?
             };

@@ -13,7 +13,9 @@ use test_support::operator::etcd::{self, Address};
 use test_support::operator::namespace::Namespace;
 use test_support::operator::writer::Writer;
 use test_support::operator::{OLD, Operator, eventually};
+use testbed::etcd::LATEST_PATCHES;
 
+/// These versions come from crates. The images of [`LATEST_PATCHES`] need a Go build, which only slow tests may start.
 const LATER: [&str; 3] = ["3.5.34", "3.6.15", "3.7.2"];
 
 fn install_with_versions(operator: &Operator, versions: &[&str]) {
@@ -122,7 +124,7 @@ fn a_never_written_cluster_upgrades_from_3_4_to_3_7_and_rolls_back() {
         return;
     };
     let _alone = Operator::alone();
-    install_with_versions(&operator, &LATER);
+    install_with_versions(&operator, &LATEST_PATCHES);
     let ns = Namespace::new(operator, "never-written");
     let mut spec = ns.spec("main");
     spec["etcd"]["config"] = json!({ "max-request-bytes": "64Ki", "warning-apply-duration": "1s" });
@@ -131,7 +133,8 @@ fn a_never_written_cluster_upgrades_from_3_4_to_3_7_and_rolls_back() {
     assert_eq!(etcd::revision(&client).unwrap(), 1);
     assert_request_limit(&client);
     let before = ns.pods("main");
-    for (minor, steps) in [("3.7", LATER), ("3.4", [LATER[1], LATER[0], OLD])] {
+    let [v3_5, v3_6, _] = LATEST_PATCHES;
+    for (minor, steps) in [("3.7", LATEST_PATCHES), ("3.4", [v3_6, v3_5, OLD])] {
         ns.patch(
             "main",
             &json!({ "spec": { "upgrade": { "version": minor } } }),
