@@ -551,3 +551,17 @@ fn usage_errors_contain_a_remedy() {
     assert_eq!(help.exit, 0);
     assert!(help.stdout.contains("Examples:") && help.stdout.contains("Exit codes:"));
 }
+
+#[test]
+fn minor_version_selects_the_latest_patch_that_has_an_image() {
+    let cluster = Cluster::start(&[V3_4_34]);
+    cluster.await_cluster_version("3.4");
+    let endpoint = &cluster.nodes[0].client_url;
+
+    ask(endpoint, "3.5", &[]).allowed();
+    for latest in testbed::etcd::LATEST_PATCHES {
+        let (minor, _) = latest.rsplit_once('.').unwrap();
+        assert_eq!(ask(endpoint, minor, &[]).json["to"], latest);
+    }
+    ask(endpoint, "3.8", &[]).refused("VersionStepUnsupported");
+}

@@ -14,11 +14,12 @@ use druid_etcd::etcdctl::{self, LoginArgs, SettingsError};
 use druid_etcd::members::{ConnectionArgs, Members, MembersError};
 use druid_etcd::observe;
 use druid_upgrade::auth::changes_password_format;
-use druid_upgrade::config_keys;
+use druid_upgrade::config_keys::{self, Config};
 use druid_upgrade::etcd::cluster::{Answered, ClusterState, Switch};
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::member_files::MemberFiles;
 use druid_upgrade::etcd::version::Version;
+use druid_upgrade::etcd::version_selector::VersionSelector;
 use druid_upgrade::preflight::{self, Preflight, PreflightRequest, PreflightVerdict};
 use druid_upgrade::{manual, member_files};
 use thiserror::Error;
@@ -28,17 +29,17 @@ use output::Report;
 
 const EXAMPLES: &str = "\
 Examples:
-  Check a local cluster for an upgrade to 3.5.27:
-    druid preflight --to 3.5.27 \\
+  Check a local cluster for an upgrade to 3.5:
+    druid preflight --to 3.5 \\
       --endpoints http://127.0.0.1:2379,http://127.0.0.1:22379,http://127.0.0.1:32379
 
   Connect with TLS, also check the members' configuration file, and print JSON:
-    druid preflight --to 3.5.27 \\
+    druid preflight --to 3.5 \\
       --endpoints https://etcd-0:2379,https://etcd-1:2379,https://etcd-2:2379 \\
       --cacert ca.crt --cert client.crt --key client.key --config etcd.yaml --output json
 
   Check kubeadm's etcd for an upgrade to 3.6 (run on each control plane node, and add the TLS flags):
-    druid preflight --to 3.6.15 \\
+    druid preflight --to 3.6 \\
       --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \\
       --config /etc/kubernetes/manifests/etcd.yaml --data-dir /var/lib/etcd
 
@@ -58,9 +59,9 @@ pub struct Args {
     /// Comma-separated client URLs or unix sockets of all members. Default: `ETCDCTL_ENDPOINTS`
     #[arg(long, value_parser = Endpoint::url_or_socket, value_delimiter = ',', value_name = "URL")]
     endpoints: Vec<Endpoint>,
-    /// Target etcd version, for example 3.5.27
+    /// Target etcd version, such as 3.6 or 3.6.18. A minor version selects the latest patch that druid knows
     #[arg(long, value_name = "VERSION")]
-    to: Version,
+    to: VersionSelector,
     #[command(flatten)]
     connection: ConnectionArgs,
     #[command(flatten)]
@@ -108,9 +109,18 @@ enum UsageError {
 
 struct Inputs {
     members: Members,
-    request: PreflightRequest,
+    /// The keys of `--config`, if it is etcd's configuration file.
+    config: Option<Config>,
     /// The members' flags and variables, unless `--config` is etcd's configuration file.
     process: Option<Process>,
+}
+
+/// The result of one run of the checks.
+struct Checked {
+    /// The patch version that `--to` selects.
+    to: Version,
+    cluster: ClusterState,
+    preflight: Preflight,
 }
 
 /// Prints the report and returns the exit code of its verdict.
@@ -125,8 +135,8 @@ pub async fn run(args: Args) -> ExitCode {
     if args.repair {
         clear_removal_marks(&args.data_dir);
     }
-    let (mut seen, mut found) = run_checks(&inputs, &args).await;
-    let repairs = member_files::repairs(&found.refusals);
+    let mut checked = run_checks(&inputs, &args).await;
+    let repairs = member_files::repairs(&checked.preflight.refusals);
     if args.repair && !repairs.is_empty() {
         let (members, _) = inputs.members.survey(args.connection.timeout).await;
         for repair in &repairs {
@@ -136,9 +146,9 @@ pub async fn run(args: Args) -> ExitCode {
                 break;
             }
         }
-        (seen, found) = run_checks(&inputs, &args).await;
+        checked = run_checks(&inputs, &args).await;
     }
-    let report = Report::new(args.to, &seen, &found);
+    let report = Report::new(checked.to, &checked.cluster, &checked.preflight);
     // `exit::after_output` reports a failure.
     let _ = match args.output {
         Output::Text => druid_common::output::say(report.text()),
@@ -183,22 +193,25 @@ fn read_inputs(args: &Args) -> Result<Inputs, UsageError> {
         None => (None, None),
     };
     Ok(Inputs {
-        process,
         members,
-        request: PreflightRequest {
-            to: args.to,
-            config,
-            allowed_mixed: None,
-        },
+        config,
+        process,
     })
 }
 
 /// From this database size on, the hashes can take long enough to report their progress.
 const MIN_REPORTED_BYTES: u64 = 128 << 20;
 
-async fn run_checks(inputs: &Inputs, args: &Args) -> (ClusterState, Preflight) {
-    let (request, timeout) = (&inputs.request, args.connection.timeout);
+async fn run_checks(inputs: &Inputs, args: &Args) -> Checked {
+    let timeout = args.connection.timeout;
     let (members, seen) = inputs.members.survey(timeout).await;
+    let running: Vec<_> = seen.etcd.answers().map(|(_, it)| it.version).collect();
+    let request = PreflightRequest {
+        to: args.to.target_for(&running),
+        config: inputs.config.clone(),
+        allowed_mixed: None,
+    };
+
     let is_slow = seen.etcd.database_bytes() >= Some(MIN_REPORTED_BYTES);
     let progress = |step| {
         if is_slow {
@@ -223,7 +236,7 @@ async fn run_checks(inputs: &Inputs, args: &Args) -> (ClusterState, Preflight) {
             deep.has_passwords = Some(observe::has_passwords(client, timeout).await);
         }
     }
-    let mut found = manual::evaluate(request, &seen.etcd, &deep);
+    let mut found = manual::evaluate(&request, &seen.etcd, &deep);
     found.unknowns.extend(unread);
     found
         .warnings
@@ -246,7 +259,11 @@ async fn run_checks(inputs: &Inputs, args: &Args) -> (ClusterState, Preflight) {
             ));
         }
     }
-    (seen.etcd, found)
+    Checked {
+        to: request.to,
+        cluster: seen.etcd,
+        preflight: found,
+    }
 }
 
 /// Returns the contents of the data directories by member, and an error for each unusable directory.

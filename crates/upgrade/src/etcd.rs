@@ -10,3 +10,4 @@ pub mod member_template;
 pub mod quorum;
 pub mod size;
 pub mod version;
+pub mod version_selector;
