@@ -417,6 +417,16 @@ fn bad_input_is_named_and_leaves_nothing_behind() {
     let (old, new) = (scenarios::rehearsal::old(), scenarios::rehearsal::new());
     let table: &[(&[&str], i32, &str)] = &[
         (&["--from", "3.x"], 64, "`3.x` is not an etcd version"),
+        (
+            &["--to", "3.6"],
+            1,
+            "no etcd 3.6 was found; specify --etcd 3.6=PATH",
+        ),
+        (
+            &["--from-store", STORE, "--to", "3.5"],
+            1,
+            "3.5.27, which is also its target",
+        ),
         (&["--members", "4"], 64, "choose 1, 3 or 5"),
         (&["--fault", "nonsense"], 64, "possible values: kill-leader"),
         (

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 
 use clap::ValueEnum;
 use druid_etcd_format::settings::EtcdSettings;
-use druid_upgrade::etcd::version::{Version, upgrade_path};
+use druid_upgrade::etcd::version::Version;
+use druid_upgrade::etcd::version_selector::VersionSelector;
 use druid_util::quantity::bytes;
 
 use super::faults::Fault;
-use crate::lab::binaries::{EtcdFlag, offered};
+use crate::lab::binaries::EtcdFlag;
 use crate::lab::cluster::Size;
 
 /// Rehearse an upgrade and a rollback on a temporary cluster of real etcd processes.
@@ -33,17 +34,20 @@ Examples:
   druid rehearse --etcd-dir /opt/etcd --fault kill-leader --fault kill-engine --report /tmp/report
   druid rehearse --etcd-dir /opt/etcd --from-store /backups/etcd-main
   druid rehearse --etcd-dir /opt/etcd --members 5 --hold-last --stop-after rollback
-  druid rehearse --etcd-dir /opt/etcd --from 3.5.34 --to 3.7.2")]
+  druid rehearse --etcd-dir /opt/etcd --from 3.5 --to 3.7")]
 pub struct Args {
-    /// The etcd version that the cluster starts on.
-    #[arg(long, value_name = "VERSION", default_value = "3.4.34")]
-    pub(super) from: Version,
-    /// The etcd version to upgrade to.
+    /// The etcd version that the cluster starts on, such as 3.5 or 3.5.27.
+    ///
+    /// A minor version selects the latest patch that has a binary. Default: the backup's minor version with
+    /// --from-store, otherwise 3.4.34.
+    #[arg(long, value_name = "VERSION")]
+    pub(super) from: Option<VersionSelector>,
+    /// The etcd version to upgrade to, such as 3.6 or 3.6.18.
     ///
     /// An upgrade across several minor versions proceeds one minor version at a time, through the versions that --etcd
-    /// and --etcd-dir provide.
-    #[arg(long, value_name = "VERSION", default_value = "3.5.27")]
-    pub(super) to: Version,
+    /// and --etcd-dir provide. Default: the next minor version with --from or --from-store, otherwise 3.5.27.
+    #[arg(long, value_name = "VERSION")]
+    pub(super) to: Option<VersionSelector>,
     /// Number of members: 1, 3 or 5.
     #[arg(long, value_name = "N", default_value = "3")]
     pub(super) members: Size,
@@ -166,15 +170,6 @@ pub(crate) enum StopAfter {
 }
 
 impl Args {
-    /// Returns the upgrade path after `--from`, ending with `--to`.
-    pub(super) fn way(&self) -> Vec<Version> {
-        upgrade_path(
-            self.from,
-            self.to,
-            &offered(&self.etcd, self.etcd_dir.as_deref()),
-        )
-    }
-
     pub(super) fn has(&self, fault: Fault) -> bool {
         self.fault.contains(&fault)
     }
@@ -194,16 +189,16 @@ impl Args {
             .unwrap_or(EtcdSettings::DEFAULT.quota.unsigned_abs())
     }
 
-    /// Returns a shell command that reproduces this rehearsal.
-    pub(super) fn command(&self, seed: u64) -> String {
+    /// Returns a shell command that reproduces this rehearsal, with the patch versions that it has selected.
+    pub(super) fn command(&self, from: Version, to: Version, seed: u64) -> String {
         let mut words: Vec<String> = vec!["druid".to_owned(), "rehearse".to_owned()];
         let mut flag = |name: &str, value: Option<String>| {
             if let Some(value) = value.filter(|it| !it.is_empty()) {
                 words.extend([format!("--{name}"), value]);
             }
         };
-        flag("from", Some(self.from.to_string()));
-        flag("to", Some(self.to.to_string()));
+        flag("from", Some(from.to_string()));
+        flag("to", Some(to.to_string()));
         flag("members", Some(self.members.to_string()));
         for etcd in &self.etcd {
             flag(
@@ -278,11 +273,12 @@ mod tests {
             "7",
         ];
         let args = Cli::parse_from(["druid"].iter().chain(&line)).args;
-        let command = args.command(7);
+        let [from, to] = [Version::new(3, 4, 34), Version::new(3, 5, 27)];
+        let command = args.command(from, to, 7);
         let words = shlex::split(&command).unwrap();
         assert_eq!(&words[..2], ["druid", "rehearse"]);
         let again = Cli::parse_from(&words[1..]).args;
-        assert_eq!(again.command(7), command);
+        assert_eq!(again.command(from, to, 7), command);
         assert_eq!(again.rate.unless_default(), Some(100));
         assert_eq!(again.from_store.as_deref(), Some("/back ups/it's"));
         assert_eq!(

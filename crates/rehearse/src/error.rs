@@ -11,6 +11,7 @@ use super::source::SourceError;
 use crate::lab::binaries::BinaryError;
 use crate::lab::cluster::LabError;
 use crate::load;
+use crate::logic::versions::VersionError;
 use crate::report::WriteReportError;
 
 /// A failure of the rehearsal itself, which implies nothing about the upgrade.
@@ -18,6 +19,8 @@ use crate::report::WriteReportError;
 pub(crate) enum RehearseError {
     #[error("{0}")]
     Binary(#[from] BinaryError),
+    #[error("{0}")]
+    Version(#[from] VersionError),
     #[error("{0}")]
     Source(#[from] SourceError),
     #[error("{0}")]
@@ -62,6 +65,7 @@ impl RehearseError {
         match self {
             Self::Interrupted => 130,
             Self::Binary(_)
+            | Self::Version(_)
             | Self::Source(_)
             | Self::Lab(_)
             | Self::Fault(_)

@@ -25,6 +25,7 @@ mod sampler;
 mod service;
 mod source;
 mod verdict;
+mod versions;
 mod wire;
 mod witness;
 pub mod worker;
@@ -50,7 +51,7 @@ use jiff::SignedDuration;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::lab::binaries::Binaries;
-use crate::lab::cluster::{Lab, Spec};
+use crate::lab::cluster::{Lab, Site, Spec};
 use crate::lab::seed::Seed;
 use crate::lab::supervisor::StopMode;
 use crate::load::{Load, LoadSpec};
@@ -58,6 +59,7 @@ use crate::logic::oracle::fill::{FillSpec, Filled};
 use crate::logic::oracle::findings::{Evidence, Findings};
 use crate::logic::oracle::linearizability;
 use crate::logic::report::{HashKv, Pass, Report, Snapshot, Source, StepResult};
+use crate::logic::versions::Start;
 use crate::logic::warnings::Warning;
 use crate::report::terminal::{self, Counters, Ui};
 use crate::witness::check::check;
@@ -69,6 +71,7 @@ use faults::Fault;
 use host::Host;
 use journal::Journal;
 use pass::PassEnd;
+use versions::UpgradePath;
 use wire::Kind;
 
 /// The free space that a member needs for its next WAL file, in bytes.
@@ -92,6 +95,7 @@ fn limits() -> Limits {
 
 pub(crate) struct Rehearsal {
     args: Args,
+    path: UpgradePath,
     seed: u64,
     journal: Journal,
     ui: Arc<Ui>,
@@ -170,9 +174,6 @@ async fn hold(args: Args, ui: Arc<Ui>) -> Result<Report, RehearseError> {
         .iter()
         .map(|fault| (fault.needs_members(), *fault))
         .max();
-    if args.has(Fault::Auth) && !changes_password_format(args.from, args.to) {
-        return Err(faults::FaultError::AuthAllowed.into());
-    }
     if let Some((needed, fault)) = needed.filter(|(needed, _)| *needed > args.members.count()) {
         return Err(faults::FaultError::TooFewMembers {
             fault: fault.name(),
@@ -182,15 +183,28 @@ async fn hold(args: Args, ui: Arc<Ui>) -> Result<Report, RehearseError> {
     }
     let mut journal = Journal::new(ui.clone());
     journal.begin("start", None);
-    let runs = if args.has(Fault::DowngradeEnabled) {
-        args.to
-    } else {
-        args.from
-    };
     let seed = source::open(&args, ui.clone()).await?;
-    let lab = Arc::new(start_lab(&args, runs, seed, &mut journal).await?);
+    let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
+    let binaries = Binaries::from_flags(args.etcd.clone(), args.etcd_dir.clone(), parent);
+
+    let (start, site) = find_start(&args, seed.as_ref(), &binaries).await?;
+    if let Start::Backup(Some(version)) = start {
+        journal.say(&format!("backup: the full snapshot is from etcd {version}"));
+    }
+    let path = UpgradePath::select(start, args.to, &binaries).await?;
+    if args.has(Fault::Auth) && !changes_password_format(path.from, path.to) {
+        return Err(faults::FaultError::AuthAllowed.into());
+    }
+    find_binaries(&path, &binaries, &mut journal).await?;
+
+    let spec = lab_spec(&args, &path, binaries, seed)?;
+    let mut lab = Lab::start_at(spec, site).await?;
+    if args.keep {
+        lab.keep();
+    }
+    let lab = Arc::new(lab);
     lab.snapshots().show_progress_on(ui.clone());
-    match hold_on(lab.clone(), args, ui, journal, runs).await {
+    match hold_on(lab.clone(), args, ui, journal, path).await {
         // A full disk is the likely cause of any error.
         Err(error) if disk_is_full(lab.dir()) => {
             let dir = lab.dir().to_owned();
@@ -213,9 +227,9 @@ async fn hold_on(
     args: Args,
     ui: Arc<Ui>,
     journal: Journal,
-    runs: Version,
+    path: UpgradePath,
 ) -> Result<Report, RehearseError> {
-    let mut rehearsal = prepare(lab, args, ui, journal, runs).await?;
+    let mut rehearsal = prepare(lab, args, ui, journal, path).await?;
     for (pass, to) in rehearsal.plan() {
         if !rehearsal.do_pass(pass, to).await? {
             break;
@@ -249,11 +263,12 @@ async fn prepare(
     args: Args,
     ui: Arc<Ui>,
     mut journal: Journal,
-    runs: Version,
+    path: UpgradePath,
 ) -> Result<Rehearsal, RehearseError> {
     let seed = args
         .seed
         .unwrap_or_else(|| clock::now().subsec_nanosecond().unsigned_abs().into());
+    let runs = initial_version(&args, &path);
     journal.found(format!("{} on {runs}", members(args.members.count())));
     let clients = clients(&lab)?;
     let sampler = sampler::start(lab.clone(), clients.clone(), ui.clone());
@@ -266,7 +281,7 @@ async fn prepare(
         kill_engine,
     });
 
-    let (source, warnings) = inspect_source(&args, &host, &mut journal, &ui).await?;
+    let (source, warnings) = inspect_source(&args, &path, &host, &mut journal, &ui).await?;
     let filled = match args.keys() {
         Some(keys) => {
             let spec = FillSpec {
@@ -289,6 +304,7 @@ async fn prepare(
     load.warm_up(WARM_UP).await;
     let mut rehearsal = Rehearsal {
         args,
+        path,
         seed,
         journal,
         ui,
@@ -313,6 +329,7 @@ async fn prepare(
 /// Inspects the restored backup, if there is one.
 async fn inspect_source(
     args: &Args,
+    path: &UpgradePath,
     host: &Host,
     journal: &mut Journal,
     ui: &Ui,
@@ -323,7 +340,7 @@ async fn inspect_source(
     };
     journal.begin("inspect the backup", None);
     let source = source::inspect(store, seeded, &host.clients, ui).await?;
-    let warnings = source::warn(seeded, args.quota(), args.from, args.to);
+    let warnings = source::warn(seeded, args.quota(), path.from, path.to);
     journal.found(format!(
         "revision {}, {}, {} and {}, restored in {}",
         source.revision,
@@ -363,16 +380,36 @@ fn members(count: usize) -> String {
     format!("{count} member{}", if count == 1 { "" } else { "s" })
 }
 
-async fn start_lab(
+/// Returns what selects the first version, and the site if the backup had to be restored for that.
+///
+/// Only a restore shows which full snapshot is usable, and the version is inside that snapshot.
+async fn find_start(
     args: &Args,
-    runs: Version,
-    seed: Option<Seed>,
+    seed: Option<&Seed>,
+    binaries: &Binaries,
+) -> Result<(Start, Option<Site>), RehearseError> {
+    match (args.from, seed) {
+        (Some(from), _) => Ok((Start::Flag(from), None)),
+        (None, None) => Ok((Start::Default, None)),
+        (None, Some(seed)) => {
+            // The restore can take minutes, so a mistake in --to is reported first.
+            if let Some(to) = args.to {
+                versions::require_binary(to, binaries).await?;
+            }
+            let site = Site::prepare(args.members, args.dir.as_deref(), Some(seed.clone())).await?;
+            Ok((Start::Backup(site.backup_version()), Some(site)))
+        }
+    }
+}
+
+/// Verifies the binary of every version on the path, and logs those that no flag has named.
+async fn find_binaries(
+    path: &UpgradePath,
+    binaries: &Binaries,
     journal: &mut Journal,
-) -> Result<Lab, RehearseError> {
-    let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
-    let binaries = Binaries::from_flags(args.etcd.clone(), args.etcd_dir.clone(), parent);
+) -> Result<(), RehearseError> {
     let mut found = Vec::new();
-    for version in [&[args.from], args.way().as_slice()].concat() {
+    for version in path.versions() {
         let (origin, _) = binaries.find(version).await?;
         if !origin.is_flag() {
             found.push(format!("{version} from {origin}"));
@@ -381,13 +418,31 @@ async fn start_lab(
     if !found.is_empty() {
         journal.say(&format!("etcd: {}", found.join(", ")));
     }
-    let spec = Spec {
+    Ok(())
+}
+
+/// The fault `downgrade-enabled` rehearses only the rollback, so its cluster starts on the target.
+fn initial_version(args: &Args, path: &UpgradePath) -> Version {
+    if args.has(Fault::DowngradeEnabled) {
+        path.to
+    } else {
+        path.from
+    }
+}
+
+fn lab_spec(
+    args: &Args,
+    path: &UpgradePath,
+    binaries: Binaries,
+    seed: Option<Seed>,
+) -> Result<Spec, RehearseError> {
+    Ok(Spec {
         members: args.members,
-        version: runs,
+        version: initial_version(args, path),
         binaries,
         shim: Shim::of_this_binary().map_err(RehearseError::Program)?,
         parent: args.dir.clone(),
-        broken: args.has(Fault::BadImage).then_some(args.to),
+        broken: args.has(Fault::BadImage).then_some(path.to),
         settings: EtcdSettings {
             quota: i64::try_from(args.quota()).unwrap_or(i64::MAX),
             ..EtcdSettings::DEFAULT
@@ -398,12 +453,7 @@ async fn start_lab(
             StopMode::Graceful
         },
         seed,
-    };
-    let mut lab = Lab::start(spec).await?;
-    if args.keep {
-        lab.keep();
-    }
-    Ok(lab)
+    })
 }
 
 fn clients(lab: &Lab) -> Result<Vec<(MemberName, Client)>, RehearseError> {
@@ -418,21 +468,17 @@ fn clients(lab: &Lab) -> Result<Vec<(MemberName, Client)>, RehearseError> {
 impl Rehearsal {
     /// Returns the requested passes.
     fn plan(&self) -> Vec<(Pass, Version)> {
-        let Args {
-            from, stop_after, ..
-        } = self.args;
         if self.args.has(Fault::DowngradeEnabled) {
-            return vec![(Pass::Rollback, from)];
+            return vec![(Pass::Rollback, self.path.from)];
         }
-        let there = self.args.way();
-        let all = [&[from], there.as_slice()].concat();
-        let back: Vec<_> = all.into_iter().rev().skip(1).collect();
+        let there = &self.path.steps;
+        let back: Vec<_> = self.path.versions().into_iter().rev().skip(1).collect();
         let all = [
-            (Pass::Upgrade, &there),
+            (Pass::Upgrade, there),
             (Pass::Rollback, &back),
-            (Pass::UpgradeAgain, &there),
+            (Pass::UpgradeAgain, there),
         ];
-        let ends = match stop_after {
+        let ends = match self.args.stop_after {
             Some(StopAfter::Upgrade) => 1,
             Some(StopAfter::Rollback) => 2,
             None => 3,

@@ -4,4 +4,5 @@
 pub mod demo;
 pub mod oracle;
 pub mod report;
+pub(crate) mod versions;
 pub mod warnings;

@@ -44,7 +44,7 @@ impl Rehearsal {
     pub(super) async fn pass(&mut self, pass: Pass, to: Version) -> Result<PassEnd, HostError> {
         let upgrade = pass != Pass::Rollback;
         // Holds apply only to the final target version, not to intermediate versions.
-        let policy = if upgrade && to == self.args.to {
+        let policy = if upgrade && to == self.path.to {
             Policy {
                 paused: false,
                 pause_after: self.args.pause_after,

@@ -44,8 +44,8 @@ impl Rehearsal {
             reason,
             started: self.journal.started,
             ended,
-            from: self.args.from,
-            to: self.args.to,
+            from: self.path.from,
+            to: self.path.to,
             faults: self
                 .args
                 .fault
@@ -53,7 +53,7 @@ impl Rehearsal {
                 .map(|fault| fault.name().to_owned())
                 .collect(),
             seed: self.seed,
-            command: self.args.command(self.seed),
+            command: self.args.command(self.path.from, self.path.to, self.seed),
             steps: self.journal.steps.clone(),
             writes: writes(findings, &rolls),
             watch: findings.into(),

@@ -8,6 +8,10 @@ use druid_rehearse::logic::report::{Outcome, Pass, Report};
 use druid_upgrade::etcd::version::Version;
 use scenarios::rehearsal::{NEW, OLD, nothing_was_lost, rehearse_concurrently, turn};
 use test_support::docs::{arguments, example};
+use test_support::etcd::Release;
+use test_support::snapshotter::Live;
+use test_support::workdir::{druid, succeed};
+use testbed::etcd::LATEST_PATCHES;
 
 use super::STORE;
 
@@ -23,15 +27,20 @@ const IDLE: u32 = 0;
 const LIGHT_LOAD: u32 = 5;
 const HEAVY_LOAD: u32 = 1000;
 
-/// Returns a directory with the etcd versions after 3.5.27, named as `--etcd-dir` requires.
-fn later_releases() -> tempfile::TempDir {
+/// Returns a directory with these etcd versions, named as `--etcd-dir` requires.
+fn binaries(versions: &[Version]) -> tempfile::TempDir {
     let directory = tempfile::tempdir().expect("a directory");
-    for release in ["3.5.34", "3.6.15", "3.7.2"] {
-        let etcd = testbed::etcd::path(release).expect("that release");
-        std::os::unix::fs::symlink(etcd, directory.path().join(format!("etcd-{release}")))
+    for version in versions {
+        let etcd = testbed::etcd::path(&version.to_string()).expect("that version");
+        std::os::unix::fs::symlink(etcd, directory.path().join(format!("etcd-{version}")))
             .expect("a link");
     }
     directory
+}
+
+/// Returns the latest patches of 3.5, 3.6 and 3.7, whose binaries Go builds.
+fn latest_patches() -> [Version; 3] {
+    LATEST_PATCHES.map(|it| it.parse().unwrap())
 }
 
 /// Runs a `druid rehearse` command, which must pass.
@@ -74,7 +83,7 @@ fn assert_undisturbed(report: &Report) {
 
 /// Upgrades a new cluster along `path`, rolls it back, and upgrades it again.
 fn rehearse_path(path: &[Version], members: u8, keys: u32, rate: u32) -> Report {
-    let etcds = later_releases();
+    let etcds = binaries(path);
     let from = path.first().unwrap();
     let to = path.last().unwrap();
     let report = passing_report(&format!(
@@ -167,17 +176,83 @@ fn three_members_with_heavy_load_from_3_4() {
 }
 
 #[test]
-#[ignore = "slow: each minor version of etcd serves the keys of a backup of etcd-backup-restore"]
-fn restored_member_with_extra_keys_upgrades_through_every_minor_version_and_rolls_back() {
-    let etcds = later_releases();
+#[ignore = "slow: the latest patch of each minor version of etcd upgrades and runs its downgrade job under load"]
+fn three_members_go_through_the_latest_patches() {
+    let path = [&[OLD], latest_patches().as_slice()].concat();
+    // The first build must not hold up the other rehearsals.
+    drop(binaries(&path));
+
+    let _turn = turn();
+    assert_undisturbed(&rehearse_path(&path, 3, 500, LIGHT_LOAD));
+}
+
+#[test]
+#[ignore = "slow: the latest patches of etcd and the earlier ones start on each other's data"]
+fn idle_members_go_to_and_from_the_latest_patches() {
+    for (earlier, latest) in FROM_3_5.iter().zip(latest_patches()) {
+        rehearse_idle(&[*earlier, latest], 3);
+    }
+}
+
+#[test]
+fn backup_is_upgraded_from_its_version_to_the_next_minor_version() {
+    let etcds = binaries(FROM_3_5);
     let instead = [
-        ("--from 3.5.34", "--members 1 --from 3.4.34"),
         ("binaries", etcds.path().to_str().unwrap()),
         ("s3://bucket/etcd-main", STORE),
     ];
-    let command = example("getting-started/rehearsal.md", "--etcd-dir", &instead);
+    let command = example("getting-started/rehearsal.md", "s3://", &instead);
 
-    let report = passing_report(&format!("{command} --keys=500 --stop-after=rollback"));
+    let _turn = turn();
+    let report = passing_report(&format!("{command} --members=1 --stop-after=upgrade"));
+
+    assert_members_ran(&report, &[V3_5, V3_6]);
+    let versions = format!("--from {V3_5} --to {V3_6}");
+    assert!(report.command.contains(&versions), "{}", report.command);
+}
+
+/// Rehearses on a store with only the binaries of 3.4.34 and 3.5.27, and checks the error.
+fn assert_cannot_start(store: &str, parts: &[&str]) {
+    let rehearsal = rehearse_concurrently(&["--from-store", store, "--members=1"]);
+    assert_eq!(rehearsal.code, 1, "{}", rehearsal.text);
+    for part in parts {
+        assert!(rehearsal.text.contains(part), "{part}: {}", rehearsal.text);
+    }
+}
+
+#[test]
+fn backup_without_a_binary_or_a_version_names_the_flag_to_pass() {
+    for (release, minor, parts) in [
+        (Release::V3_5_27, "3.5", ["--etcd 3.6=PATH", "with --to"]),
+        (Release::V3_6_15, "3.6", ["--etcd 3.6=PATH", "with --from"]),
+        (Release::V3_7_2, "3.7", ["after etcd 3.7", "with --to"]),
+    ] {
+        let live = Live::start(release);
+        live.etcd.await_cluster_version(minor);
+        live.once("full");
+        live.write(1);
+        live.once("delta");
+        let store = live.workdir.text("store");
+        assert_cannot_start(&store, &parts);
+
+        succeed(&mut druid(&["compact", &store]));
+        assert_cannot_start(&store, &["cannot determine", "with --from"]);
+    }
+}
+
+#[test]
+#[ignore = "slow: each minor version of etcd serves the keys of a backup of etcd-backup-restore"]
+fn restored_member_with_extra_keys_upgrades_through_every_minor_version_and_rolls_back() {
+    let etcds = binaries(FROM_3_5);
+    let instead = [
+        ("--from 3.5", "--members 1 --from 3.4"),
+        ("binaries", etcds.path().to_str().unwrap()),
+    ];
+    let command = example("getting-started/rehearsal.md", "--to 3.7", &instead);
+
+    let report = passing_report(&format!(
+        "{command} --from-store {STORE} --keys=500 --stop-after=rollback"
+    ));
 
     assert_members_ran(&report, &up_and_back(FROM_3_4));
     assert_undisturbed(&report);

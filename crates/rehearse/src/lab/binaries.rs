@@ -13,7 +13,8 @@ use std::process::Stdio;
 use std::str::FromStr;
 use std::time::Duration;
 
-use druid_upgrade::etcd::version::{ParseVersionError, Version};
+use druid_upgrade::etcd::version::{Minor, Version};
+use druid_upgrade::etcd::version_selector::{ParseSelectorError, VersionSelector};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use thiserror::Error;
@@ -24,7 +25,7 @@ use copies::{Copies, UnpackError};
 /// The value of `--etcd`: a version and its binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EtcdFlag {
-    pub(crate) version: Version,
+    pub(crate) version: VersionSelector,
     pub(crate) path: PathBuf,
 }
 
@@ -35,7 +36,7 @@ pub(crate) enum ParseEtcdAtError {
     Shape(String),
     /// The part before `=` is not a valid version.
     #[error("{0}")]
-    Version(#[from] ParseVersionError),
+    Version(#[from] ParseSelectorError),
 }
 
 impl FromStr for EtcdFlag {
@@ -55,7 +56,7 @@ impl FromStr for EtcdFlag {
 /// The search locations for etcd binaries.
 #[derive(Clone, Debug)]
 pub(crate) struct Binaries {
-    named: BTreeMap<Version, PathBuf>,
+    named: BTreeMap<VersionSelector, PathBuf>,
     dir: Option<PathBuf>,
     search: Vec<PathBuf>,
     copies: Option<Copies>,
@@ -66,7 +67,7 @@ pub(crate) struct Binaries {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// `--etcd`.
-    Named(Version),
+    Named(VersionSelector),
     /// `--etcd-dir`.
     Dir,
     /// PATH.
@@ -144,7 +145,7 @@ pub(crate) enum BinaryError {
         origin: Origin,
         path: PathBuf,
         /// The expected version.
-        named: Version,
+        named: VersionSelector,
         reports: Version,
     },
 }
@@ -162,15 +163,13 @@ fn runnable(origin: &Origin) -> &'static str {
     }
 }
 
-/// Returns the versions that `--etcd` and `--etcd-dir` provide.
-pub(crate) fn offered(named: &[EtcdFlag], dir: Option<&Path>) -> Vec<Version> {
-    let files = dir.and_then(|dir| fs::read_dir(dir).ok());
-    let names = files
-        .into_iter()
-        .flatten()
-        .filter_map(|file| file.ok()?.file_name().into_string().ok());
-    let in_dir = names.filter_map(|name| name.strip_prefix("etcd-")?.parse().ok());
-    named.iter().map(|at| at.version).chain(in_dir).collect()
+/// Returns the versions of the files named `etcd-VERSION`.
+fn versions_in_directory(dir: &Path) -> Vec<Version> {
+    let files = fs::read_dir(dir).into_iter().flatten();
+    let names = files.filter_map(|file| file.ok()?.file_name().into_string().ok());
+    names
+        .filter_map(|name| name.strip_prefix("etcd-")?.parse().ok())
+        .collect()
 }
 
 impl Binaries {
@@ -206,20 +205,49 @@ impl Binaries {
         Ok(self.find(version).await?.1)
     }
 
+    /// Returns the versions that `--etcd` and `--etcd-dir` provide.
+    pub(crate) async fn versions_in_flags(&self) -> Result<Vec<Version>, BinaryError> {
+        let mut versions = self.directory()?.map_or_default(versions_in_directory);
+        for (selector, path) in &self.named {
+            versions.push(match *selector {
+                VersionSelector::Patch(version) => version,
+                VersionSelector::Minor(_) => self.version_of_named(*selector, path).await?,
+            });
+        }
+        Ok(versions)
+    }
+
+    /// Returns the latest patch of a minor version that has a binary. The flags take precedence over the other locations.
+    pub(crate) async fn latest_patch(&self, minor: Minor) -> Result<Option<Version>, BinaryError> {
+        let latest_in = |all: Vec<Version>| all.into_iter().filter(|it| it.minor == minor).max();
+        if let Some(version) = latest_in(self.versions_in_flags().await?) {
+            return Ok(Some(version));
+        }
+
+        // A distribution's etcd on the PATH is often older than the bundled one, so both are compared.
+        let mut versions = Vec::new();
+        if let Some(path) = self.first_on_path() {
+            versions.push(self.ask(Origin::Search, &path).await?);
+        }
+        if let Some(copies) = &self.copies {
+            versions.extend(versions_in_directory(copies.dir().await?));
+        }
+        Ok(latest_in(versions))
+    }
+
     /// Like `resolve`, but also returns the origin.
     pub(crate) async fn find(&self, version: Version) -> Result<(Origin, PathBuf), BinaryError> {
-        if let Some(path) = self.named.get(&version) {
-            return self
-                .expect_version(Origin::Named(version), path, version)
-                .await;
-        }
-        if let Some(dir) = &self.dir {
-            if !dir.is_dir() {
-                return Err(BinaryError::Missing {
-                    origin: Origin::Dir,
-                    path: dir.clone(),
-                });
+        for selector in [
+            VersionSelector::Patch(version),
+            VersionSelector::Minor(version.minor),
+        ] {
+            if let Some(path) = self.named.get(&selector)
+                && self.version_of_named(selector, path).await? == version
+            {
+                return Ok((Origin::Named(selector), absolute(path.clone())));
             }
+        }
+        if let Some(dir) = self.directory()? {
             let path = dir.join(format!("etcd-{version}"));
             if path.exists() {
                 return self.expect_version(Origin::Dir, &path, version).await;
@@ -238,9 +266,24 @@ impl Binaries {
         Err(not_on_path)
     }
 
+    /// Returns the value of `--etcd-dir`, which must exist.
+    fn directory(&self) -> Result<Option<&Path>, BinaryError> {
+        match &self.dir {
+            Some(dir) if !dir.is_dir() => Err(BinaryError::Missing {
+                origin: Origin::Dir,
+                path: dir.clone(),
+            }),
+            dir => Ok(dir.as_deref()),
+        }
+    }
+
+    fn first_on_path(&self) -> Option<PathBuf> {
+        let mut candidates = self.search.iter().map(|dir| dir.join("etcd"));
+        candidates.find(|path| path.is_file())
+    }
+
     async fn on_path(&self, version: Version) -> Result<PathBuf, BinaryError> {
-        let on_path = self.search.iter().map(|dir| dir.join("etcd"));
-        let Some(path) = on_path.into_iter().find(|path| path.is_file()) else {
+        let Some(path) = self.first_on_path() else {
             return Err(BinaryError::NotFound {
                 version,
                 found: None,
@@ -257,15 +300,36 @@ impl Binaries {
         }
     }
 
+    async fn version_of_named(
+        &self,
+        named: VersionSelector,
+        path: &Path,
+    ) -> Result<Version, BinaryError> {
+        self.matching_version(Origin::Named(named), path, named)
+            .await
+    }
+
     async fn expect_version(
         &self,
         origin: Origin,
         path: &Path,
-        named: Version,
+        version: Version,
     ) -> Result<(Origin, PathBuf), BinaryError> {
+        let named = VersionSelector::Patch(version);
+        self.matching_version(origin.clone(), path, named).await?;
+        Ok((origin, absolute(path.to_owned())))
+    }
+
+    /// Returns the version that a binary reports, which must match the version in its flag or its file name.
+    async fn matching_version(
+        &self,
+        origin: Origin,
+        path: &Path,
+        named: VersionSelector,
+    ) -> Result<Version, BinaryError> {
         let reports = self.ask(origin.clone(), path).await?;
-        if reports == named {
-            Ok((origin, absolute(path.to_owned())))
+        if named.matches(reports) {
+            Ok(reports)
         } else {
             Err(BinaryError::OtherVersion {
                 origin,

@@ -19,7 +19,7 @@ use druid_upgrade::etcd::member_template::MemberTemplate;
 #[cfg(test)]
 use druid_upgrade::etcd::member_template::TemplateHash;
 use druid_upgrade::etcd::size::read_allowance;
-use druid_upgrade::etcd::version::Version;
+use druid_upgrade::etcd::version::{Minor, Version};
 use nix::sys::signal::Signal;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
@@ -191,15 +191,81 @@ const PORT_TRIES: u32 = 4;
 /// Two preallocated WAL segments, the database and some headroom.
 const DISK_PER_MEMBER: u64 = 160 << 20;
 
+/// The ports and the directory of a lab, with the backup restored. No member runs yet, so any etcd version can follow.
+#[derive(Debug)]
+pub(crate) struct Site {
+    founders: BTreeMap<MemberName, (Addresses, ReservedPorts)>,
+    dir: WorkDir,
+    seeded: Option<Seeded>,
+}
+
+impl Site {
+    /// The arguments are those of the [`Spec`] that will start on the site.
+    pub(crate) async fn prepare(
+        members: Size,
+        parent: Option<&Path>,
+        seed: Option<Seed>,
+    ) -> Result<Self, LabError> {
+        Self::prepare_on(members, parent, seed, ReservedPorts::pick).await
+    }
+
+    /// `pick` returns the ports of one member.
+    async fn prepare_on(
+        members: Size,
+        parent: Option<&Path>,
+        seed: Option<Seed>,
+        pick: impl Fn() -> io::Result<ReservedPorts>,
+    ) -> Result<Self, LabError> {
+        let held = (0..members.count())
+            .map(|_| pick())
+            .collect::<io::Result<Vec<_>>>()
+            .map_err(|source| LabError::NoPort { source })?;
+        let founders = founders(held)?;
+        let parent = parent.map_or_else(std::env::temp_dir, Path::to_owned);
+        let dir = directory(members, &parent)?;
+        let Some(seed) = seed else {
+            return Ok(Self {
+                founders,
+                dir,
+                seeded: None,
+            });
+        };
+
+        let peer_urls = founders
+            .iter()
+            .map(|(name, (addresses, _))| (name.clone(), addresses.peer_url()))
+            .collect();
+        let planted = seed.plant(dir, peer_urls, CLUSTER_TOKEN).await;
+        let (dir, seeded) = planted.map_err(|error| unseeded(members, &parent, error))?;
+        Ok(Self {
+            founders,
+            dir,
+            seeded: Some(seeded),
+        })
+    }
+
+    /// Returns the cluster version in the restored full snapshot.
+    pub(crate) fn backup_version(&self) -> Option<Minor> {
+        self.seeded.as_ref()?.replayed.base.cluster_version
+    }
+}
+
 impl Lab {
-    /// Starts the members and waits until each is healthy.
+    /// Starts the members on a new site, and waits until each is healthy.
+    #[cfg(test)]
     pub(crate) async fn start(spec: Spec) -> Result<Self, LabError> {
-        Self::start_on(spec, |_| ReservedPorts::pick()).await
+        Self::start_at(spec, None).await
+    }
+
+    /// Starts the members, and waits until each is healthy. Prepares a site unless the caller has done so.
+    pub(crate) async fn start_at(spec: Spec, site: Option<Site>) -> Result<Self, LabError> {
+        Self::start_on(spec, site, |_| ReservedPorts::pick()).await
     }
 
     /// Starts the lab. `pick` takes the attempt number and returns the ports of one member.
     pub(super) async fn start_on(
         spec: Spec,
+        mut prepared: Option<Site>,
         pick: impl Fn(u32) -> io::Result<ReservedPorts>,
     ) -> Result<Self, LabError> {
         let program = spec.binaries.resolve(spec.version).await?;
@@ -210,11 +276,14 @@ impl Lab {
         let mut attempt = 0;
         loop {
             attempt += 1;
-            let held = (0..spec.members.count())
-                .map(|_| pick(attempt))
-                .collect::<io::Result<Vec<_>>>()
-                .map_err(|source| LabError::NoPort { source })?;
-            let lab = Self::boot(spec.clone(), &image, held).await?;
+            // The restored data contains the peer URLs, so a retry with other ports needs a new site.
+            let site = if let Some(site) = prepared.take() {
+                site
+            } else {
+                let parent = spec.parent.as_deref();
+                Site::prepare_on(spec.members, parent, spec.seed.clone(), || pick(attempt)).await?
+            };
+            let lab = Self::boot(spec.clone(), &image, site)?;
             match lab.formed(attempt).await {
                 Ok(()) => return Ok(lab),
                 Err(LabError::PortTaken { .. }) if attempt < PORT_TRIES => {}
@@ -223,21 +292,12 @@ impl Lab {
         }
     }
 
-    async fn boot(spec: Spec, image: &Image, held: Vec<ReservedPorts>) -> Result<Self, LabError> {
-        let founders = founders(held)?;
-        let mut dir = directory(&spec)?;
-        let mut seeded = None;
-        if let Some(seed) = spec.seed.clone() {
-            let urls = |(name, (at, _)): (&MemberName, &(Addresses, ReservedPorts))| {
-                (name.clone(), at.peer_url())
-            };
-            let planted = seed
-                .plant(dir, founders.iter().map(urls).collect(), CLUSTER_TOKEN)
-                .await;
-            let (back, what) = planted.map_err(|error| unseeded(&spec, error))?;
-            dir = back;
-            seeded = Some(what);
-        }
+    fn boot(spec: Spec, image: &Image, site: Site) -> Result<Self, LabError> {
+        let Site {
+            founders,
+            dir,
+            seeded,
+        } = site;
         let mut lab = Self {
             shared: Shared {
                 template: Arc::new(Mutex::new(image.clone())),
@@ -588,11 +648,11 @@ fn founders(
     held.into_iter().enumerate().map(founder).collect()
 }
 
-fn unseeded(spec: &Spec, error: SeedError) -> LabError {
+fn unseeded(members: Size, parent: &Path, error: SeedError) -> LabError {
     if error.is_full_disk() {
         LabError::DiskFull {
-            path: spec.parent.clone().unwrap_or_else(std::env::temp_dir),
-            need: spec.members.count() as u64 * DISK_PER_MEMBER,
+            path: parent.to_owned(),
+            need: members.count() as u64 * DISK_PER_MEMBER,
         }
     } else {
         LabError::Seed(error)
@@ -606,15 +666,15 @@ fn initial_cluster<'a>(members: impl Iterator<Item = (&'a MemberName, &'a Addres
     pairs.join(",")
 }
 
-fn directory(spec: &Spec) -> Result<WorkDir, LabError> {
-    let parent = spec.parent.clone().unwrap_or_else(std::env::temp_dir);
-    let need = spec.members.count() as u64 * DISK_PER_MEMBER;
+fn directory(members: Size, parent: &Path) -> Result<WorkDir, LabError> {
+    let need = members.count() as u64 * DISK_PER_MEMBER;
     // Skip the check if free space is unknown or the file system reports no blocks. A full disk is then detected on
     // write.
-    if VolumeSpace::at(&parent).is_ok_and(|it| it.total > 0 && it.free < need) {
-        return Err(LabError::DiskFull { path: parent, need });
+    if VolumeSpace::at(parent).is_ok_and(|it| it.total > 0 && it.free < need) {
+        let path = parent.to_owned();
+        return Err(LabError::DiskFull { path, need });
     }
-    WorkDir::new(&parent).map_err(|error| unwritable(&parent, error))
+    WorkDir::new(parent).map_err(|error| unwritable(parent, error))
 }
 
 fn unwritable(path: &Path, source: io::Error) -> LabError {

@@ -19,6 +19,7 @@ use druid_upgrade::etcd::cluster::Process;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::member_template::MemberTemplate;
 use druid_upgrade::etcd::version::Version;
+use druid_upgrade::etcd::version_selector::VersionSelector;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::binaries::{Binaries, EtcdFlag};
@@ -63,11 +64,11 @@ pub(super) fn test_shim() -> Shim {
 pub(super) fn both() -> Binaries {
     let named = vec![
         EtcdFlag {
-            version: V34,
+            version: VersionSelector::Patch(V34),
             path: PathBuf::from(etcd34::etcd_bin_path().unwrap()),
         },
         EtcdFlag {
-            version: V35,
+            version: VersionSelector::Patch(V35),
             path: PathBuf::from(etcd35::etcd_bin_path().unwrap()),
         },
     ];
@@ -488,14 +489,16 @@ async fn port_conflict_is_retried_and_eventually_reported() {
             ReservedPorts::pick()
         }
     };
-    let lab = Lab::start_on(spec(Size::One, V34), once).await.unwrap();
+    let lab = Lab::start_on(spec(Size::One, V34), None, once)
+        .await
+        .unwrap();
     assert_ne!(
         lab.client_urls()[&name(0)],
         format!("http://127.0.0.1:{port}")
     );
     drop(lab);
 
-    let error = Lab::start_on(spec(Size::One, V35), |_| Ok(clash(&listener)))
+    let error = Lab::start_on(spec(Size::One, V35), None, |_| Ok(clash(&listener)))
         .await
         .unwrap_err();
     let LabError::PortTaken { times, .. } = &error else {

@@ -16,7 +16,7 @@ fn says(version: &str) -> String {
 
 fn named(path: &Path) -> Binaries {
     let at = EtcdFlag {
-        version: V35,
+        version: VersionSelector::Patch(V35),
         path: path.to_owned(),
     };
     Binaries::new(vec![at], None, Vec::new())
@@ -36,7 +36,7 @@ async fn flag_precedes_directory_precedes_search_path() {
     let in_dir = script(dir.path(), "etcd-3.5.27", &says("3.5.27"), 0o755);
     let on_path = script(search.path(), "etcd", &says("3.5.27"), 0o755);
     let at = EtcdFlag {
-        version: V35,
+        version: VersionSelector::Patch(V35),
         path: flag.clone(),
     };
     let (some_dir, empty) = (Some(dir.path().to_owned()), Vec::new());
@@ -118,8 +118,9 @@ async fn unusable_binaries_are_reported_with_a_remedy() {
 #[test]
 fn flag_is_parsed_as_version_and_path() {
     let at: EtcdFlag = "3.5.27=/a=b".parse().unwrap();
-    assert_eq!((at.version, at.path), (V35, PathBuf::from("/a=b")));
-    for bad in ["", "3.5.27", "3.5.27=", "=/a", "3.5=/a"] {
+    assert_eq!(at.version, VersionSelector::Patch(V35));
+    assert_eq!(at.path, PathBuf::from("/a=b"));
+    for bad in ["", "3.5.27", "3.5.27=", "=/a", "3=/a"] {
         assert!(bad.parse::<EtcdFlag>().is_err(), "{bad}");
     }
 }
@@ -184,5 +185,52 @@ async fn unusable_copies_are_reported_with_a_remedy() {
         for part in parts {
             assert!(error.contains(part), "`{part}` is not in: {error}");
         }
+    }
+}
+
+#[tokio::test]
+async fn binary_can_be_named_by_its_minor_version() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = script(dir.path(), "mine", &says("3.5.27"), 0o755);
+    let named_as = |minor: &str| {
+        let flag = format!("{minor}={}", path.display()).parse().unwrap();
+        Binaries::new(vec![flag], None, Vec::new())
+    };
+
+    assert_eq!(named_as("3.5").versions_in_flags().await.unwrap(), [V35]);
+    assert_eq!(named_as("3.5").resolve(V35).await.unwrap(), path);
+    let other_patch = named_as("3.5").resolve(Version::new(3, 5, 34)).await;
+    assert!(matches!(other_patch, Err(BinaryError::NotFound { .. })));
+
+    let error = named_as("3.6").versions_in_flags().await.unwrap_err();
+    let expected = "should be etcd 3.6 but reports 3.5.27";
+    assert!(error.to_string().contains(expected), "{error}");
+}
+
+#[tokio::test]
+async fn minor_version_selects_the_latest_patch_and_prefers_the_flags() {
+    for (in_directory, on_path, expected) in [
+        (&["3.5.9", "3.5.26", "3.6.15"][..], "3.5.34", "3.5.26"),
+        (&["3.6.15"], "3.5.34", "3.5.34"),
+        (&[], "3.5.16", "3.5.27"),
+    ] {
+        let [dir, search, copies] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        for version in in_directory {
+            script(
+                dir.path(),
+                &format!("etcd-{version}"),
+                &says(version),
+                0o755,
+            );
+        }
+        script(search.path(), "etcd", &says(on_path), 0o755);
+        let binaries = Binaries {
+            dir: Some(dir.path().to_owned()),
+            ..with_copies(vec![search.path().to_owned()], copies.path(), GIVES)
+        };
+
+        let latest = binaries.latest_patch(V35.minor).await.unwrap();
+        assert_eq!(latest.unwrap().to_string(), expected);
+        assert_eq!(binaries.latest_patch(V34.minor).await.unwrap(), None);
     }
 }
