@@ -175,6 +175,13 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
         operator.metrics().filter(|text| text.contains(gate))
     });
 
+    helm(
+        &cluster,
+        &example("guides/fleet.md", "etcdVersion=3.5", &CHART),
+    );
+    let config: Value = serde_saphyr::from_str(&file()).unwrap();
+    assert_eq!(config["controllers"]["etcd"]["etcdVersion"], "3.5");
+
     options_are_taken(&cluster);
     helm(
         &cluster,
