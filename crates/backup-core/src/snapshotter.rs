@@ -308,7 +308,8 @@ pub enum Denial {
     NotLeader,
     #[error("etcd has no leader or does not respond; retry later")]
     LeaderUnknown,
-    #[error("the snapshot failed: {0}")]
+    /// The caller reports that the snapshot has failed, so the message is only the cause.
+    #[error("{0}")]
     Failed(String),
     #[error(
         "timed out waiting for the snapshot, which continues in the background; check the latest snapshots \

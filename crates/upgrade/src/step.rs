@@ -288,7 +288,7 @@ pub enum MemberProblem {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Halt {
-    #[error("{failures} snapshots failed (last error: {last}); no member was restarted")]
+    #[error("{last}; {failures} snapshots failed, and no member was restarted")]
     SnapshotFailed { failures: u32, last: String },
     /// The member failed on `version`, and is healthy again on `back`.
     #[error("{member} failed on {version} and was reverted to {back}: it {problem}")]

@@ -11,6 +11,7 @@ use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use crate::render::{Identity, Spec};
+use crate::status::operation::error_cause;
 
 /// The task's TTL after it has finished, in seconds. The upgrade record keeps everything that is needed later.
 pub const SNAPSHOT_TASK_TTL_SECONDS: i64 = 3600;
@@ -96,7 +97,7 @@ pub fn snapshot_work(
         let error = status.and_then(|it| it.last_errors.as_ref()?.last());
         error.map_or_else(
             || "the task reports no reason".to_owned(),
-            |it| it.description.clone(),
+            |it| error_cause(&it.description).to_owned(),
         )
     };
     let work = match status.and_then(|it| it.state.as_deref()) {
@@ -171,6 +172,15 @@ mod tests {
         assert_eq!(failed("Rejected"), SnapshotWork::Rejected("no".to_owned()));
         let nameless = after(json!({ "state": "Succeeded" }));
         assert!(matches!(nameless, SnapshotWork::Failed(_)), "{nameless:?}");
+    }
+
+    #[test]
+    fn failure_is_the_cause_without_the_summary_of_the_task() {
+        let description = "[Operation: Execution, Code: C] message: failed to create snapshot, cause: disk full";
+        let work = after(json!({ "state": "Failed", "lastErrors": [{
+            "code": "C", "description": description, "observedAt": "2026-01-01T00:00:00Z",
+        }] }));
+        assert_eq!(work, SnapshotWork::Failed("disk full".to_owned()));
     }
 
     #[test]

@@ -220,7 +220,7 @@ pub enum TaskFailure {
     )]
     TimedOut(SignedDuration),
     #[error(
-        "failed to create snapshot, status code: {status}{}; check the log of the leader's backup-restore container", parenthesized(.text)
+        "{}; check the log of the leader's backup-restore container", describe_response(*.status, .text)
     )]
     NotTaken { status: u16, text: String },
     #[error(
@@ -426,11 +426,12 @@ pub fn is_transient_status(status: u16) -> bool {
     matches!(status, 405 | 502 | 503 | 504)
 }
 
-fn parenthesized(text: &str) -> String {
+/// The sidecar's text is the cause, so it comes first.
+fn describe_response(status: u16, text: &str) -> String {
     if text.is_empty() {
-        String::new()
+        format!("the sidecar returned status {status}")
     } else {
-        format!(" ({text})")
+        format!("{text} (status {status})")
     }
 }
 

@@ -1,7 +1,6 @@
 //! Derives the phase, the reason and the message of `status.upgrade` from a step.
 
 use druid_api::UpgradeStatus;
-use druid_api::names::ACKNOWLEDGE_HALT;
 use druid_upgrade::etcd::cluster::Observation;
 use druid_upgrade::etcd::version::Direction;
 use druid_upgrade::problem::Diagnostic as _;
@@ -63,10 +62,7 @@ impl Line {
                 line(StatusPhase::Refused, code, text.join("; "))
             }
             Step::Halt(halt) => {
-                let (remedy, attempt) = (halt.remedy(), record.attempt);
-                let message = format!(
-                    "{halt}: {remedy} (annotate the Etcd with {ACKNOWLEDGE_HALT}={attempt})"
-                );
+                let message = format!("{} (kubectl druid upgrade acknowledge)", halt.with_remedy());
                 line(phase, halt.code(), message)
             }
         }

@@ -312,9 +312,8 @@ fn halt_message_contains_the_remedy() {
     assert_eq!(last.attempts, Some(3));
     assert_eq!(
         last.message.as_deref().unwrap(),
-        "3 snapshots failed (last error: disk 3); no member was restarted: fix the backup \
-         store or the corrupt member, then acknowledge the halt to retry (annotate the Etcd with \
-         druid.gardener.cloud/acknowledge-upgrade-halt=1)"
+        "disk 3; 3 snapshots failed, and no member was restarted: fix the backup store or the corrupt \
+         member, then acknowledge the halt to retry (kubectl druid upgrade acknowledge)"
     );
     assert_eq!(walk.events, ["UpgradeStarted", "UpgradeHalted"]);
     let mut status = EtcdStatus::default();
