@@ -17,7 +17,7 @@ mod turn;
 mod window;
 
 pub use entry::{Entry, State, Target};
-pub use history::record_history;
+pub use history::{UnfinishedChange, is_image_missing, record_history};
 pub use hold::Hold;
 pub use policy::{AtATime, Policy, Wave};
 pub use schedule::Schedule;

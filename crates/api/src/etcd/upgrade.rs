@@ -100,7 +100,8 @@ pub struct UpgradeStatus {
 pub struct UpgradeHistory {
     /// The target version of the last upgrade that restarted a member. A rollback clears it.
     pub upgraded_to: Option<String>,
-    /// The version at the start of that upgrade.
+    /// The version at the start of the last upgrade attempt, even if that attempt was refused or withdrawn.
+    /// `kubectl druid upgrade rollback` returns to its minor version. A rollback clears it.
     pub upgraded_from: Option<String>,
     /// When that upgrade started to restart members. Set only until the upgrade succeeds.
     pub started_at: Option<Time>,

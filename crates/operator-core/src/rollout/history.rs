@@ -1,6 +1,7 @@
 //! `status.upgrade.history`: the evidence that an Etcd contributes to a rollout.
 //!
-//! The rest of `status.upgrade` describes the latest attempt, and any spec change starts another attempt.
+//! The rest of `status.upgrade` describes the latest attempt, and any spec change starts another attempt. The history
+//! therefore also keeps the version to which `kubectl druid upgrade rollback` returns.
 
 use druid_api::conditions::{Kind, find};
 use druid_api::{Condition, EtcdStatus, Time, UpgradeHistory, UpgradeStatus};
@@ -40,14 +41,75 @@ pub fn record_history(
     }
 
     if let Some(upgrade) = &mut after.upgrade {
-        let history = with_attempt(history, upgrade);
+        let history = with_status(history, upgrade);
         upgrade.history = (history != UpgradeHistory::default()).then_some(history);
     }
 }
 
 /// The history including the latest attempt. A status that an older operator wrote has only that attempt.
 pub(super) fn history_of(upgrade: &UpgradeStatus) -> UpgradeHistory {
-    with_attempt(upgrade.history.clone().unwrap_or_default(), upgrade)
+    with_status(upgrade.history.clone().unwrap_or_default(), upgrade)
+}
+
+/// Adds what a status shows. Adding the same status again changes nothing.
+fn with_status(history: UpgradeHistory, upgrade: &UpgradeStatus) -> UpgradeHistory {
+    let mut history = with_attempt(history, upgrade);
+    if let Some(origin) = outstanding_upgrade_origin(upgrade) {
+        history.upgraded_from = Some(origin.to_string());
+    }
+    history
+}
+
+/// Returns the version from which an unfinished or merely requested upgrade starts.
+///
+/// A withdrawn request leaves no other trace. Without this record, a second `upgrade rollback` would undo the upgrade
+/// before that request.
+fn outstanding_upgrade_origin(upgrade: &UpgradeStatus) -> Option<Version> {
+    if let Some(change) = UnfinishedChange::from_status(upgrade) {
+        return (change.from < change.to).then_some(change.from);
+    }
+    if is_image_missing(upgrade) {
+        return version(upgrade.target_version.as_deref());
+    }
+
+    let next: Version = upgrade.path.as_ref()?.first()?.parse().ok()?;
+    let revisions = upgrade.revisions.iter().flatten();
+    let running = revisions
+        .filter_map(|revision| revision.version.parse().ok())
+        .max()?;
+    (next > running).then_some(running)
+}
+
+/// Whether the operator refuses the requested minor version because it has no image. No attempt starts then, so the
+/// fields of an attempt are absent, or describe an earlier attempt.
+pub fn is_image_missing(upgrade: &UpgradeStatus) -> bool {
+    phase(upgrade) == Some(StatusPhase::Refused) && upgrade.reason.as_deref() == Some("NoImage")
+}
+
+/// An upgrade or rollback attempt that has not succeeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UnfinishedChange {
+    pub from: Version,
+    pub to: Version,
+    /// Whether members may run either version.
+    pub has_restarted_member: bool,
+}
+
+impl UnfinishedChange {
+    pub fn from_status(upgrade: &UpgradeStatus) -> Option<Self> {
+        let record = upgrade.record.as_ref()?;
+        let from = record.from.parse().ok()?;
+        let to = record.to.parse().ok()?;
+        if from == to || record.phase == StatusPhase::Succeeded.word() {
+            return None;
+        }
+
+        Some(Self {
+            from,
+            to,
+            has_restarted_member: record.touched || !record.mixed.is_empty(),
+        })
+    }
 }
 
 /// Adds an attempt. Adding the same attempt again changes nothing.
@@ -79,11 +141,21 @@ fn with_attempt(history: UpgradeHistory, attempt: &UpgradeStatus) -> UpgradeHist
         let is_unfinished = upgraded_to == Some(to) && history.finished_at.is_none();
         has_succeeded && (is_unfinished || rolled_back_from == Some(to))
     };
+    let origin = if from < to {
+        attempt.from.clone()
+    } else {
+        None
+    };
     if !is_new {
-        return history;
+        // Version 0.1.0 did not record the origin, which is known only while its upgrade is the latest attempt.
+        return UpgradeHistory {
+            upgraded_from: history.upgraded_from.or(origin),
+            ..history
+        };
     }
     UpgradeHistory {
         upgraded_to: attempt.to.clone(),
+        upgraded_from: origin.or(history.upgraded_from),
         started_at: attempt
             .last_transition_time
             .clone()

@@ -120,8 +120,54 @@ fn the_first_status_write_preserves_the_upgrade_of_an_older_operator() {
     record_history(&before, &mut after, false, at("2026-01-05T00:00Z"));
     assert_eq!(
         json!(after)["upgrade"]["history"],
-        json!({ "upgradedTo": "3.5.27", "finishedAt": "2026-01-01T01:00:00Z" })
+        json!({ "upgradedTo": "3.5.27", "upgradedFrom": "3.4.34", "finishedAt": "2026-01-01T01:00:00Z" })
     );
+}
+
+/// Writes these values of `status.upgrade` in turn, and returns the final `upgradedFrom`.
+fn origin_after(upgrades: &[&Value]) -> Value {
+    let status = |upgrade: &Value| serde_json::from_value(json!({ "upgrade": upgrade })).unwrap();
+    let mut before = status(upgrades[0]);
+    for upgrade in &upgrades[1..] {
+        let mut after = status(upgrade);
+        record_history(&before, &mut after, false, at("2026-01-05T00:00Z"));
+        before = after;
+    }
+    json!(before)["upgrade"]["history"]["upgradedFrom"].take()
+}
+
+#[test]
+fn the_history_has_the_origin_of_the_last_upgrade_even_if_it_was_withdrawn() {
+    let upgrade = |from, direction| without_history(from, direction)["status"]["upgrade"].take();
+    let upgraded = upgrade("3.4.34", "Upgrade");
+    let restarted = upgrade("3.5.27", "Roll");
+    let rolled_back = upgrade("3.6.15", "Rollback");
+
+    let mut without_origin = upgraded.clone();
+    without_origin["history"] = json!({ "upgradedTo": "3.5.27", "finishedAt": upgraded["finishedAt"] });
+    assert_eq!(origin_after(&[&without_origin, &restarted]), "3.4.34");
+    assert_eq!(origin_after(&[&upgraded, &rolled_back]), Value::Null);
+
+    let mut refused = upgrade("3.5.27", "Upgrade");
+    refused["to"] = json!("3.6.15");
+    refused["finishedAt"] = Value::Null;
+    refused["record"]["to"] = json!("3.6.15");
+    refused["record"]["phase"] = json!("Preflight");
+    refused["record"]["touched"] = json!(false);
+    let mut withdrawn = rolled_back;
+    withdrawn["record"]["touched"] = json!(false);
+    let statuses = [&upgraded, &refused, &withdrawn, &restarted];
+    assert_eq!(origin_after(&statuses), "3.5.27");
+
+    let mut without_image = upgraded.clone();
+    without_image["phase"] = json!("Refused");
+    without_image["reason"] = json!("NoImage");
+    without_image["targetVersion"] = json!("3.5.27");
+    let mut not_started = upgraded.clone();
+    not_started["path"] = json!(["3.6.15"]);
+    for request in [without_image, not_started] {
+        assert_eq!(origin_after(&[&upgraded, &request, &upgraded]), "3.5.27");
+    }
 }
 
 /// Writes the status of an upgraded Etcd once per step, an hour apart from 10:00. A step tells whether all members are
