@@ -4,6 +4,7 @@ mod create;
 mod etcd_druid_crds;
 mod proxies;
 mod switch_back;
+mod version_change;
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
@@ -429,8 +430,10 @@ async fn an_upgrade_is_shown_paused_resumed_and_acknowledged() {
     let rows: Value = serde_json::from_str(&ask(&["status", "-o", "json"])).unwrap();
     assert_eq!(rows[0]["membersDone"], 1);
 
+    let error = fails(druid(&cluster, "upgrade", &["upgrade", "resume", "main"]));
+    assert!(error.contains("upgrade acknowledge main"), "{error}");
     let reported = ask(&["acknowledge", "main"]);
-    assert!(reported.contains("three failed"), "{reported}");
+    assert!(!reported.contains("three failed"), "{reported}");
     let annotations = stored(&client, "upgrade", "main").await["metadata"]["annotations"].clone();
     assert_eq!(
         annotations["druid.gardener.cloud/acknowledge-upgrade-halt"],
@@ -1349,7 +1352,9 @@ async fn trigger_waits_for_the_current_generation() {
     assert_eq!(late.status.code(), Some(1));
     let (table, error) = output_text(&late);
     assert!(table.contains("false"), "{table}");
-    assert!(error.contains("waiting for the operator"), "{error}");
+    let progress = error.lines().next().unwrap();
+    assert!(progress.starts_with("reconciled/main after "), "{error}");
+    assert!(progress.ends_with("waiting for the operator"), "{error}");
 
     let watch = Running::start(trigger(&["-W", "-o", "json"]));
     let next = || serde_json::from_str::<Value>(&watch.line()).unwrap();

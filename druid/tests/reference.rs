@@ -193,6 +193,11 @@ fn documented_codes(text: &mut String) {
             "UpgradeBlocker",
         ),
         (
+            "Refusals of `kubectl druid upgrade start`, `upgrade rollback` and `preflight --to`",
+            "kubectl/src/logic/version_change/refusal.rs",
+            "VersionRefusal",
+        ),
+        (
             "Findings of `kubectl druid doctor`",
             "kubectl/src/logic/doctor/finding.rs",
             "Finding",

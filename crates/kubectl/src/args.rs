@@ -5,6 +5,7 @@ mod etcd_names;
 mod overview;
 pub(super) mod query;
 mod recreate;
+mod version_change;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,7 +20,10 @@ use jiff::Timestamp;
 pub(super) use self::create::CreateArgs;
 pub(super) use self::overview::{BackupsArgs, EtcdStatusArgs};
 pub(super) use self::recreate::RecreateArgs;
+pub(super) use self::version_change::VersionChangeArgs;
+use self::version_change::{RollbackArgs, StartArgs};
 use super::connect::Connection;
+use crate::logic::version_change::VersionRequest;
 use crate::logic::{Filter, Name, TargetArgs};
 
 /// The value name of Etcd arguments.
@@ -38,6 +42,7 @@ Examples:
   kubectl druid status main -n shoot
   kubectl druid doctor main -n shoot
   kubectl druid restore-plan main -n shoot
+  kubectl druid upgrade start main -n shoot --to 3.7 --wait
   kubectl druid upgrade status -A -w
   kubectl druid upgrade pause main -n shoot
   kubectl druid reconciliation trigger main other/main --wait-till-ready
@@ -58,7 +63,7 @@ pub(super) enum Command {
     List(ListArgs),
     Status(EtcdStatusArgs),
     Backups(BackupsArgs),
-    /// Monitor, plan, pause and resume etcd upgrades.
+    /// Start, roll back, monitor, plan, pause and resume etcd upgrades.
     Upgrade {
         #[command(subcommand)]
         command: UpgradeCommand,
@@ -73,6 +78,9 @@ Exit codes: 0 no blockers; 1 a blocker was found, or a check could not run.")]
     Preflight {
         #[command(flatten)]
         etcd: EtcdArg,
+        /// Also check the path to this version, such as 3.6, and print it.
+        #[arg(long, value_name = "VERSION")]
+        to: Option<VersionRequest>,
         /// Output format.
         #[arg(long, short, value_enum, default_value_t)]
         output: Format,
@@ -281,7 +289,8 @@ pub(super) enum ProtectionCommand {
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Waiting ends when the operator has processed the request, the status reflects the current spec, all
-pods are up to date, and all members are ready.
+pods are up to date, and all members are ready. It fails if the operator refuses the spec or the
+rolling update, or if that update is halted or paused.
 
 Exit codes: 0 every Etcd was triggered and, when waiting, became ready; 1 otherwise. A failure does
 not stop the remaining Etcds.
@@ -293,10 +302,10 @@ Examples:
 pub(super) struct TriggerArgs {
     #[command(flatten)]
     pub(super) change: ChangeArgs,
-    /// Wait until all members are up to date and ready.
+    /// Wait until all members are up to date and ready, and print the progress to standard error.
     #[arg(long, short)]
     pub(super) wait_till_ready: bool,
-    /// Like --wait-till-ready, and print the progress of each Etcd.
+    /// Like --wait-till-ready, but print the progress to standard output, in the output format.
     #[arg(long, short = 'W')]
     pub(super) watch: bool,
     /// How long to wait.
@@ -430,12 +439,14 @@ pub(super) struct ListArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum UpgradeCommand {
+    Start(StartArgs),
+    Rollback(RollbackArgs),
     Status(StatusArgs),
     Plan(PlanArgs),
     /// Pause an upgrade. A member restart in progress completes first.
     #[command(after_long_help = CHANGE_HELP)]
     Pause(ChangeArgs),
-    /// Resume a paused upgrade.
+    /// Resume a paused upgrade. A halted upgrade needs `acknowledge` first.
     #[command(after_long_help = CHANGE_HELP)]
     Resume(ChangeArgs),
     /// Continue a halted upgrade after you have fixed the cause.

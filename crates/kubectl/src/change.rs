@@ -2,8 +2,10 @@
 
 use std::process::ExitCode;
 
+use druid_api::Etcd;
 use druid_util::lines::{Line, Lines};
 use futures_util::{StreamExt as _, stream};
+use serde_json::Value;
 
 use super::api::{MAX_CONCURRENT_REQUESTS, parsed};
 use super::args::{ChangeArgs, Format};
@@ -95,14 +97,24 @@ async fn apply(
     let PlannedChange::Write { patch, .. } = &decided else {
         return Ok(decided);
     };
-    for patch in [Some(patch.clone()), request.fallback(&etcd)]
-        .into_iter()
-        .flatten()
-    {
-        let answered = cluster.patch(name, &patch).await?.etcd;
-        if answered.is_ok_and(|it| request.is_kept(&it)) {
-            return Ok(decided);
+    let patches = [patch.clone()].into_iter().chain(request.fallback(&etcd));
+    store(&cluster, name, patches, |stored| request.is_kept(stored)).await?;
+    Ok(decided)
+}
+
+/// Applies the merge patches in turn, until the API server has stored an Etcd for which `is_kept` holds.
+pub(super) async fn store(
+    cluster: &Cluster,
+    name: &str,
+    patches: impl IntoIterator<Item = Value>,
+    is_kept: impl Fn(&Etcd) -> bool,
+) -> Result<(), KubectlError> {
+    for patch in patches {
+        let stored = cluster.patch(name, &patch).await?.etcd;
+        if stored.is_ok_and(|etcd| is_kept(&etcd)) {
+            return Ok(());
         }
     }
+    let namespace = &cluster.namespace;
     Err(KubectlError::NotKept(format!("{namespace}/{name}")))
 }

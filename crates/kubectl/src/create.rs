@@ -20,12 +20,12 @@ use super::args::{CreateArgs, Format};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{INTERRUPTED, eprint_line, say, show};
-use super::reconciliation::follow;
+use super::reconciliation::{follow, print_progress};
 use crate::logic::create::{
     CreateOptions, ImageSource, ImagesUnknown, Refusal, Topology, image_source, keep_min_domains,
     manifest, read_releases, require_same, require_unused_store, select_version, specified_version,
 };
-use crate::logic::{Reconciliation, ReconciliationState};
+use crate::logic::{Documents, Reconciliation, ReconciliationState};
 
 /// The name that the Helm chart and the manifests use.
 const OPERATOR_DEPLOYMENT: &str = "druid";
@@ -228,14 +228,9 @@ async fn wait(cluster: &Cluster, name: &str, timeout: Duration) -> Result<(), Ku
     let key = (cluster.namespace.clone(), name.to_owned());
     let mut rows = [Reconciliation::triggered(&key)];
 
-    let mut printed = String::new();
+    let mut documents = Documents::default();
     let print_change = |rows: &[Reconciliation]| {
-        for row in rows {
-            if row.says != printed {
-                eprint_line(row.line());
-                printed.clone_from(&row.says);
-            }
-        }
+        print_progress(&mut documents, rows);
         Ok(())
     };
     let state_of = ReconciliationState::of_new_etcd;

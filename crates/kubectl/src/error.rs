@@ -10,6 +10,7 @@ use kube::config::InClusterError;
 use thiserror::Error;
 
 use crate::logic::query::problem::{DELETED_ETCD_HINT, QueryProblem};
+use crate::logic::version_change::VersionRefusal;
 use crate::logic::{InvalidChange, NotChosen, Unanswered};
 
 #[derive(Debug, Error)]
@@ -137,6 +138,15 @@ pub(super) enum KubectlError {
     Members(#[from] MembersError),
     #[error("Etcd {name}: {why}")]
     InvalidChange { name: String, why: InvalidChange },
+    #[error("Etcd {name}: {}: {refusal}; {}", refusal.code(), refusal.remedy())]
+    VersionRefused {
+        name: String,
+        refusal: VersionRefusal,
+    },
+    #[error("timed out ({state}); the operator continues, and to follow it: {command}")]
+    VersionDeadline { state: String, command: String },
+    #[error("{cause}; then run the same command again to resume the move to Etcd {target}")]
+    MoveStopped { cause: String, target: String },
     #[error(transparent)]
     NotChosen(#[from] NotChosen),
     #[error(transparent)]
@@ -208,6 +218,9 @@ impl KubectlError {
             | Self::Pruned(_)
             | Self::Members(_)
             | Self::InvalidChange { .. }
+            | Self::VersionRefused { .. }
+            | Self::VersionDeadline { .. }
+            | Self::MoveStopped { .. }
             | Self::NotChosen(_)
             | Self::Unanswered(_)
             | Self::Query(_)

@@ -43,6 +43,8 @@ mod tasks;
 mod upgrade;
 mod verify;
 mod version;
+mod version_change;
+mod wait;
 mod watch;
 
 use std::ffi::OsString;
@@ -52,11 +54,12 @@ use std::time::Duration;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
+use crate::logic::version_change::VersionCommand;
 use crate::logic::{ChangeRequest, Scope, Targets, ignores_namespace_flag};
 pub use args::{Args, VersionArgs};
 use args::{Command, ProtectionCommand, ReconciliationCommand, UpgradeCommand};
 use complete::Choices;
-use connect::Connection;
+use connect::{Cluster, Connection};
 use error::KubectlError;
 pub use help::arrange_help;
 pub use version::print_version;
@@ -171,8 +174,8 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
         Command::List(list) => return list::run(&cluster, list).await,
         Command::Status(args) => Box::pin(status::run(&cluster, args)).await?,
         Command::Backups(args) => return Box::pin(backups::run(&cluster, args)).await,
-        Command::Preflight { etcd, output } => {
-            return preflight::run(&cluster, etcd, *output).await;
+        Command::Preflight { etcd, to, output } => {
+            return preflight::run(&cluster, etcd, *to, *output).await;
         }
         Command::Doctor(doctor) => return Box::pin(doctor::run(&cluster, doctor)).await,
         Command::RestorePlan(of) => return Box::pin(restore_plan::run(&cluster, of)).await,
@@ -185,15 +188,7 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
         Command::RotateCa(rotate) => rotate_ca::run(&cluster, rotate).await?,
         Command::Verify(args) => verify::run(&cluster, args).await?,
         Command::Tasks(tasks) => return tasks::run(&cluster, tasks).await,
-        Command::Upgrade { command } => match command {
-            UpgradeCommand::Status(status) => return upgrade::status(&cluster, status).await,
-            UpgradeCommand::Plan(args) => return Box::pin(rollout::plan(&cluster, args)).await,
-            UpgradeCommand::Pause(args) => return changed(args, ChangeRequest::Pause).await,
-            UpgradeCommand::Resume(args) => return changed(args, ChangeRequest::Resume).await,
-            UpgradeCommand::Acknowledge(args) => {
-                return changed(args, ChangeRequest::Acknowledge).await;
-            }
-        },
+        Command::Upgrade { command } => return Box::pin(dispatch_upgrade(&cluster, command)).await,
         Command::Reconciliation { command } => match command {
             ReconciliationCommand::Trigger(args) => {
                 return Box::pin(reconciliation::trigger(&cluster, args)).await;
@@ -222,6 +217,27 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
         Command::Version(_) | Command::QueryAgent(_) => {}
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn dispatch_upgrade(
+    cluster: &Cluster,
+    command: &UpgradeCommand,
+) -> Result<ExitCode, KubectlError> {
+    let change = |args, request| Box::pin(change::run(cluster, args, request));
+    let change_version = |args, command| Box::pin(version_change::run(cluster, args, command));
+    match command {
+        UpgradeCommand::Start(args) => {
+            change_version(&args.change, VersionCommand::Start(args.to)).await
+        }
+        UpgradeCommand::Rollback(args) => {
+            change_version(&args.change, VersionCommand::Rollback(args.to)).await
+        }
+        UpgradeCommand::Status(args) => upgrade::status(cluster, args).await,
+        UpgradeCommand::Plan(args) => Box::pin(rollout::plan(cluster, args)).await,
+        UpgradeCommand::Pause(args) => change(args, ChangeRequest::Pause).await,
+        UpgradeCommand::Resume(args) => change(args, ChangeRequest::Resume).await,
+        UpgradeCommand::Acknowledge(args) => change(args, ChangeRequest::Acknowledge).await,
+    }
 }
 
 #[cfg(test)]
@@ -304,6 +320,10 @@ mod tests {
             "kubectl-druid compact main --revision 0",
             "kubectl-druid compact main --limit 5s",
             "kubectl-druid tasks main -l a=b",
+            "kubectl-druid upgrade start main",
+            "kubectl-druid upgrade start main --to latest",
+            "kubectl-druid upgrade start main --to 3.6 --dry-run --wait",
+            "kubectl-druid upgrade rollback main --timeout 1m",
             "kubectl-druid upgrade status main -A",
             "kubectl-druid upgrade pause shoot/main -A",
             "kubectl-druid doctor a/b/c",

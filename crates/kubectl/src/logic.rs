@@ -30,6 +30,7 @@ mod role;
 pub mod rollout;
 mod snapshot;
 pub mod status;
+mod stop;
 mod stored_state;
 pub mod switch_back;
 pub(crate) mod table;
@@ -39,6 +40,7 @@ mod task;
 mod tasks;
 mod verification;
 mod version;
+pub mod version_change;
 
 pub use ca_rotation::ca_rotation_task;
 pub use change::{ChangeRequest, ChangeResult, InvalidChange, NotHalted, Outcome, PlannedChange};
@@ -56,6 +58,7 @@ pub use resources::{
     Filter, NoFilter, OwnedObject, OwnedObjects, Resource, Unlisted, owned_objects, part_of, raw,
 };
 pub use snapshot::{SnapshotKind, snapshot_task};
+pub use stop::{Remedy, Stop, StopTimer};
 pub use stored_state::StoredStates;
 pub use target::{
     Consent, Key, Name, NoName, NotChosen, Scope, TargetArgs, Targets, Unanswered, consent,

@@ -20,6 +20,7 @@ use super::error::KubectlError;
 use super::output::{eprint_line, show};
 use crate::logic::move_cluster::secrets::{Secrets, SharedValue, missing_copies};
 use crate::logic::move_cluster::{self, Goal, Refusal, Step};
+use crate::logic::{Stop, StopTimer};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -63,6 +64,7 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
     };
     let mut source = from.cluster.readable(&from.name).await?;
     let (began, mut message) = (Instant::now(), String::new());
+    let mut stop_timer = StopTimer::default();
     while began.elapsed() <= args.timeout.0 {
         let target = to
             .cluster
@@ -104,7 +106,10 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
                 to.delete(target).await?;
                 "removing the target members".to_owned()
             }
-            Step::Wait(why) => why,
+            Step::Wait(why) => {
+                to.require_progress(goal, target.as_ref(), &mut stop_timer, began.elapsed())?;
+                why
+            }
             Step::Done => {
                 show(&target, args.output, || {
                     Line::new(done(goal, &from.name, &to.name)).into()
@@ -142,6 +147,28 @@ fn done(goal: Goal, source: &str, target: &str) -> String {
 impl Side {
     fn api(&self) -> Api<Etcd> {
         Api::namespaced(self.cluster.client.clone(), &self.cluster.namespace)
+    }
+
+    /// Fails once the target's rolling update has stopped. A rollback deletes the target, and does not depend on it.
+    fn require_progress(
+        &self,
+        goal: Goal,
+        target: Option<&Etcd>,
+        timer: &mut StopTimer,
+        elapsed: Duration,
+    ) -> Result<(), KubectlError> {
+        let stop = target.and_then(Stop::from_attempt);
+        let has_ended = timer.ends_wait(stop.as_ref(), elapsed);
+        match stop {
+            Some(stop) if has_ended && goal != Goal::Back => {
+                let key = (self.cluster.namespace.clone(), self.name.clone());
+                Err(KubectlError::MoveStopped {
+                    cause: stop.with_remedy(&key),
+                    target: self.name.clone(),
+                })
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Keeps the last copy of an Etcd whose deletion was waiting for the end of the move.

@@ -6,11 +6,13 @@ use super::args::{EtcdArg, Format};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{colours, show};
+use crate::logic::version_change::VersionRequest;
 use crate::logic::{PreflightInputs, judge};
 
 pub(super) async fn run(
     cluster: &Cluster,
     etcd: &EtcdArg,
+    to: Option<VersionRequest>,
     output: Format,
 ) -> Result<ExitCode, KubectlError> {
     let (cluster, name) = cluster.for_etcd(&etcd.name);
@@ -20,6 +22,7 @@ pub(super) async fn run(
         etcd,
         stateful_set,
         pods,
+        to,
     });
     show(&judged, output, || judged.text(colours()));
     Ok(if judged.is_clear() {

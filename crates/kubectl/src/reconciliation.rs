@@ -8,7 +8,7 @@ use druid_api::Etcd;
 use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 
-use super::api::MAX_CONCURRENT_REQUESTS;
+use super::api::{MAX_CONCURRENT_REQUESTS, parsed};
 use super::args::{Format, TriggerArgs};
 use super::change;
 use super::connect::Cluster;
@@ -38,8 +38,9 @@ pub(super) async fn trigger(
         let mut documents = Documents::default();
         let report = |rows: &[Reconciliation]| {
             if args.watch {
-                print_changes(&mut documents, rows, args.change.output)?;
+                return print_changes(&mut documents, rows, args.change.output);
             }
+            print_progress(&mut documents, rows);
             Ok(())
         };
         tokio::select! {
@@ -76,10 +77,14 @@ pub(super) async fn follow(
     loop {
         let waiting = rows.iter_mut().filter(|it| !it.is_over());
         let polls = waiting.map(async |row| {
-            let found = cluster.at(&row.namespace).readable(&row.name).await;
+            let found = read(&cluster.at(&row.namespace), &row.name).await;
             let seconds = began.elapsed().as_secs();
             match found {
-                Ok(etcd) => row.observed(&state_of(&etcd), seconds),
+                Ok(etcd) => {
+                    let state = state_of(&etcd);
+                    row.observed(&state, seconds);
+                    row.add_activity(&state, &etcd);
+                }
                 Err(error) => row.record_error(error.to_string(), error.is_transient(), seconds),
             }
         });
@@ -92,6 +97,27 @@ pub(super) async fn follow(
             return Ok(());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Under etcd-druid's CRD, only the state ConfigMap shows a refusal. A user who may not read it can still wait.
+async fn read(cluster: &Cluster, name: &str) -> Result<Box<Etcd>, KubectlError> {
+    let etcd = cluster.etcd(name).await?;
+    if !etcd.needs_stored_state() {
+        return parsed(etcd);
+    }
+    let restored = cluster.with_stored_state(etcd.clone()).await;
+    parsed(restored.unwrap_or(etcd))
+}
+
+/// Prints the changes to stderr. A failure is left to the final error.
+pub(super) fn print_progress(documents: &mut Documents<Reconciliation>, rows: &[Reconciliation]) {
+    for update in documents.next(rows) {
+        if let Document::Now(row) = update
+            && !(row.is_over() && row.is_failed())
+        {
+            eprint_line(row.line());
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! `kubectl druid takeover`.
 
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use druid_api::own_fields::INSTALL_CRDS;
 use druid_operator_core::crd_check;
@@ -20,6 +20,7 @@ use super::args::TakeoverArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{eprint_line, show};
+use super::wait::{Polled, Waited, until};
 use crate::logic::doctor::Finding;
 use crate::logic::takeover::{Takeover, text};
 use crate::logic::{Name, Scope, Targets};
@@ -99,21 +100,20 @@ async fn stop(cluster: &Cluster, deployment: &Name) -> Result<(), KubectlError> 
     let running = ListParams::default()
         .labels(&selector)
         .fields("status.phase!=Failed,status.phase!=Succeeded");
-    let began = Instant::now();
-    while !cluster
-        .request("list pods", pods.list(&running))
-        .await?
-        .items
-        .is_empty()
-    {
-        if began.elapsed() > TIMEOUT {
-            return Err(KubectlError::Unfinished(format!(
-                "{} still has pods",
-                deployment.name
-            )));
+    let waited = until(TIMEOUT, "", async |_| {
+        let remaining = cluster.request("list pods", pods.list(&running)).await?;
+        if remaining.items.is_empty() {
+            return Ok(Polled::Ended(()));
         }
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        let name = &deployment.name;
+        Ok(Polled::Waiting(format!(
+            "waiting for the pods of {name} to stop"
+        )))
+    });
+    if let Waited::TimedOut(state) = Box::pin(waited).await? {
+        return Err(KubectlError::Unfinished(state));
     }
+
     let webhooks = Api::<ValidatingWebhookConfiguration>::all(cluster.client.clone());
     if cluster
         .request("get the webhook", webhooks.get_opt(WEBHOOK))

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use druid_api::EtcdOpsTask;
 use druid_util::lines::{Line, Lines};
-use tokio::time::Instant;
 
 use super::args::{Format, Waiting};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{eprint_line, say, show};
+use super::wait::{Polled, Waited, until};
 use crate::logic::{TaskRow, TaskSummary};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const DELETED: &str = "the task was deleted before it finished, but may have taken effect; before you run the command \
+                       again, check kubectl druid status, and for a restore the Etcd's condition Restored";
 const UNPROCESSED_HINT_DELAY: Duration = Duration::from_secs(10);
 const UNPROCESSED_HINT: &str =
     "no operator has processed the task yet; check that the operator is running";
@@ -57,72 +58,57 @@ pub(super) async fn follow(
     seen: &mut EtcdOpsTask,
     prefix: &str,
 ) -> Result<Lines, KubectlError> {
-    let began = Instant::now();
-    let mut last_printed = String::new();
     let mut has_warned = false;
-    let mut print_if_changed = |line: String| {
-        if line != last_printed {
-            eprint_line(format_args!("{prefix}{line}"));
-            last_printed = line;
+    let waited = until(limit, prefix, async |elapsed| {
+        *seen = read_again(cluster, task, seen).await?;
+        match TaskSummary::of(seen) {
+            TaskSummary::Succeeded(text) => Ok(Polled::Ended(text)),
+            TaskSummary::Ended(message) => Err(failed(task, &message)),
+            TaskSummary::Going(line) => {
+                if !has_warned {
+                    has_warned = print_restore_warning(seen, &line, prefix);
+                }
+                Ok(Polled::Waiting(line.into()))
+            }
+            TaskSummary::Unseen if elapsed > UNPROCESSED_HINT_DELAY => {
+                Ok(Polled::Waiting(UNPROCESSED_HINT.to_owned()))
+            }
+            TaskSummary::Unseen => Ok(Polled::Waiting("waiting for the operator".to_owned())),
         }
+    });
+
+    match Box::pin(waited).await? {
+        Waited::Ended(text) => Ok(text),
+        Waited::TimedOut(message) => Err(KubectlError::TaskDeadline {
+            task: task.to_owned(),
+            namespace: cluster.namespace.clone(),
+            message,
+            limit,
+        }),
+    }
+}
+
+/// Fails if the task is gone, or is no longer the operation that `before` requests.
+async fn read_again(
+    cluster: &Cluster,
+    task: &str,
+    before: &EtcdOpsTask,
+) -> Result<EtcdOpsTask, KubectlError> {
+    let Some(now) = cluster.task(task).await? else {
+        return Err(failed(task, DELETED));
     };
-    loop {
-        let message = match cluster.task(task).await {
-            Ok(None) => {
-                return Err(KubectlError::Task {
-                    task: task.to_owned(),
-                    message: "the task was deleted before it finished, but may have taken effect; before you run the \
-                              command again, check kubectl druid status, and for a restore the Etcd's condition Restored"
-                        .to_owned(),
-                });
-            }
-            Ok(Some(now)) => {
-                let is_snapshot = |it: &EtcdOpsTask| it.spec.config.on_demand_snapshot.is_some();
-                if is_snapshot(&now) && !is_snapshot(seen) {
-                    return Err(KubectlError::Task {
-                        task: task.to_owned(),
-                        message: PLACEHOLDER_ADMITTED.to_owned(),
-                    });
-                }
-                *seen = now;
-                match TaskSummary::of(seen) {
-                    TaskSummary::Succeeded(text) => return Ok(text),
-                    TaskSummary::Ended(message) => {
-                        return Err(KubectlError::Task {
-                            task: task.to_owned(),
-                            message: message.into(),
-                        });
-                    }
-                    TaskSummary::Going(line) => {
-                        print_if_changed(line.to_string());
-                        if !has_warned {
-                            has_warned = print_restore_warning(seen, &line, prefix);
-                        }
-                        line.into()
-                    }
-                    TaskSummary::Unseen => {
-                        if began.elapsed() > UNPROCESSED_HINT_DELAY {
-                            print_if_changed(UNPROCESSED_HINT.to_owned());
-                        }
-                        "no operator has processed it".to_owned()
-                    }
-                }
-            }
-            Err(error) if error.is_transient() => {
-                print_if_changed(format!("{error}; retrying"));
-                error.to_string()
-            }
-            Err(error) => return Err(error),
-        };
-        if began.elapsed() >= limit {
-            return Err(KubectlError::TaskDeadline {
-                task: task.to_owned(),
-                namespace: cluster.namespace.clone(),
-                message,
-                limit,
-            });
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+
+    let is_snapshot = |task: &EtcdOpsTask| task.spec.config.on_demand_snapshot.is_some();
+    if is_snapshot(&now) && !is_snapshot(before) {
+        return Err(failed(task, PLACEHOLDER_ADMITTED));
+    }
+    Ok(now)
+}
+
+fn failed(task: &str, message: &str) -> KubectlError {
+    KubectlError::Task {
+        task: task.to_owned(),
+        message: message.to_owned(),
     }
 }
 

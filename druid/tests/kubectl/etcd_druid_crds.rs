@@ -10,6 +10,7 @@ use druid_operator_core::render::Identity;
 use kube::Client;
 use serde_json::{Value, json};
 
+use super::version_change::{WaitingCommand, first_step, settled};
 use super::{
     Running, annotation, bare, create, create_etcd, druid, ended, etcd, exposed, fails, healthy,
     output_text, set, stored, succeeds, task, upgrade, with,
@@ -54,7 +55,7 @@ async fn a_stored_halt_is_shown_and_acknowledged() {
         (&["upgrade", "status", "main"], "three failed"),
         (&["preflight", "main"], "three failed"),
         (&["doctor", "main"], "three failed"),
-        (&["upgrade", "acknowledge", "main"], "three failed"),
+        (&["upgrade", "acknowledge", "main"], "acknowledged"),
     ] {
         let (out, error) = output_text(&druid(&cluster, "halt", args).output().unwrap());
         assert!(out.contains(expected), "{args:?}: {out}{error}");
@@ -82,13 +83,37 @@ async fn a_pause_is_an_annotation_and_is_resumed_after_its_removal() {
     assert!(run("pause").contains("is paused: "));
     assert_eq!(settings().await, r#"{"paused":true}"#);
 
-    store_state(&cluster, &client, "pause", halted()).await;
+    let paused = upgrade("Paused", &json!("Paused"), "paused", 1);
+    store_state(&cluster, &client, "pause", paused).await;
     let removal = format!("{UPGRADE_ANNOTATION}-");
     cluster.kubectl(&["-n", "pause", "annotate", "etcd", "main", &removal]);
     assert!(run("status").contains("upgrades are paused"));
     assert!(run("resume").contains("is resumed"));
     assert_eq!(settings().await, "{}");
     assert!(!run("status").contains("upgrades are paused"));
+}
+
+#[tokio::test]
+async fn a_version_is_requested_through_the_annotation_and_followed_in_the_state() {
+    let (cluster, client) = start("version").await;
+    store_state(&cluster, &client, "version", settled("3.4.34")).await;
+    let setting = format!(r#"{UPGRADE_ANNOTATION}={{"replacePods":true}}"#);
+    cluster.kubectl(&["-n", "version", "annotate", "etcd", "main", &setting]);
+
+    let args = ["upgrade", "start", "main", "--to=3.6"];
+    let waiting = WaitingCommand::start(druid(&cluster, "version", &args));
+    waiting.await_output("to accept the target").await;
+    let settings = annotation(&client, "version", "main", "upgrade").await;
+    let settings: Value = serde_json::from_str(settings.as_str().unwrap()).unwrap();
+    assert_eq!(settings, json!({ "version": "3.6", "replacePods": true }));
+
+    let refused = first_step("Refused", &json!("AuthEnabled"), "disable it");
+    store_state(&cluster, &client, "version", refused).await;
+    let output = waiting.expect_exit(1);
+    assert!(
+        output.contains("error: AuthEnabled: disable it"),
+        "{output}"
+    );
 }
 
 #[tokio::test]

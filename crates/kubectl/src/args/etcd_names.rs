@@ -35,6 +35,8 @@ impl Command {
             Self::SwitchBack(args) => &args.etcds.names,
             Self::Tasks(args) => &args.etcds.names,
             Self::Upgrade { command } => match command {
+                UpgradeCommand::Start(args) => slice::from_ref(&args.change.etcd.name),
+                UpgradeCommand::Rollback(args) => slice::from_ref(&args.change.etcd.name),
                 UpgradeCommand::Status(args) => &args.etcds.names,
                 UpgradeCommand::Pause(args)
                 | UpgradeCommand::Resume(args)

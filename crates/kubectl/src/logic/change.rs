@@ -7,8 +7,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use super::etcd_object::{annotation, is_acknowledged, is_paused};
-use super::target::{Key, qualified_name};
+use super::etcd_object::{annotation, is_acknowledged, is_halted, is_paused, key};
+use super::target::{Key, command, qualified_name};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeRequest {
@@ -48,6 +48,11 @@ pub enum NotHalted {
 pub enum InvalidChange {
     #[error(transparent)]
     NotHalted(#[from] NotHalted),
+    #[error(
+        "the upgrade is halted, which resume does not end; fix the cause, then run: {}",
+        command("upgrade acknowledge", .0)
+    )]
+    Halted(Key),
     #[error("reconciliation is suspended; resume it first: kubectl druid reconciliation resume")]
     Suspended,
     #[error("it is being deleted and is no longer reconciled")]
@@ -206,11 +211,9 @@ fn acknowledge(etcd: &Etcd) -> Result<PlannedChange, NotHalted> {
         return Ok(PlannedChange::Already(already.to_owned()));
     }
     let attempt = record.attempt.to_string();
-    let message = upgrade.message.as_ref().or(upgrade.reason.as_ref());
-    let message = message.map_or(phase, String::as_str);
     Ok(PlannedChange::Write {
         patch: annotate(names::ACKNOWLEDGE_HALT, &json!(attempt)),
-        says: format!("has its halt acknowledged: {message}"),
+        says: "has its halt acknowledged; the operator retries".to_owned(),
     })
 }
 
@@ -228,6 +231,10 @@ fn pause(etcd: &Etcd) -> PlannedChange {
 /// Clears the pause in the spec and in the annotation. A pause that `spec.upgrade` only overrides would return as
 /// soon as a CRD prunes that field.
 fn resume(etcd: &Etcd) -> Result<PlannedChange, InvalidChange> {
+    if is_halted(etcd) {
+        return Err(InvalidChange::Halted(key(etcd)));
+    }
+
     let mut annotated = annotated_settings(etcd)?;
     // The operator remembers a removed annotation, so the annotation stays, without the pause.
     let mut patch = match annotated.paused.take() {
@@ -245,7 +252,7 @@ fn resume(etcd: &Etcd) -> Result<PlannedChange, InvalidChange> {
 }
 
 /// The settings in [`UPGRADE_ANNOTATION`] alone.
-fn annotated_settings(etcd: &Etcd) -> Result<Upgrade, InvalidChange> {
+pub(super) fn annotated_settings(etcd: &Etcd) -> Result<Upgrade, InvalidChange> {
     if let Some(error) = upgrade_annotation_error(etcd) {
         return Err(InvalidChange::UpgradeAnnotation(error));
     }
@@ -254,7 +261,7 @@ fn annotated_settings(etcd: &Etcd) -> Result<Upgrade, InvalidChange> {
     Ok(settings.unwrap_or_default())
 }
 
-fn annotate_settings(settings: &Upgrade) -> Value {
+pub(super) fn annotate_settings(settings: &Upgrade) -> Value {
     annotate(UPGRADE_ANNOTATION, &json!(settings).to_string().into())
 }
 

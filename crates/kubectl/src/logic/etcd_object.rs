@@ -1,13 +1,16 @@
 //! An Etcd from the API server that may have failed to parse.
 
 use druid_api::upgrade_settings::upgrade_settings;
-use druid_api::{Etcd, EtcdStatus, names};
+use druid_api::{Etcd, EtcdStatus, UpgradeMember, UpgradeStatus, names};
 use druid_operator_core::etcds::{EffectiveSpec, effective_spec};
 use druid_operator_core::render::SpecErrors;
+use druid_operator_core::upgrade_summary::StatusPhase;
 use jiff::Timestamp;
 use kube_core::{DeserializeGuard, Resource as _};
 use serde_json::Value;
 use thiserror::Error;
+
+use super::target::Key;
 
 /// An Etcd that a newer version wrote may not parse. That must not hide the other Etcds in a list.
 #[derive(Clone, Debug)]
@@ -89,6 +92,31 @@ pub(crate) fn annotation<'a>(etcd: &'a Etcd, name: &str) -> Option<&'a str> {
 /// Returns whether the halt of `attempt` has been acknowledged.
 pub(crate) fn is_acknowledged(etcd: &Etcd, attempt: i64) -> bool {
     annotation(etcd, names::ACKNOWLEDGE_HALT) == Some(attempt.to_string().as_str())
+}
+
+/// Returns whether the attempt is halted, and the halt is not acknowledged yet.
+pub(crate) fn is_halted(etcd: &Etcd) -> bool {
+    let record = upgrade_status(etcd).and_then(|upgrade| upgrade.record.as_ref());
+    upgrade_phase(etcd).is_some_and(StatusPhase::is_halted)
+        && !record.is_some_and(|record| is_acknowledged(etcd, record.attempt))
+}
+
+pub(crate) fn upgrade_status(etcd: &Etcd) -> Option<&UpgradeStatus> {
+    etcd.status.as_ref()?.upgrade.as_ref()
+}
+
+pub(crate) fn upgrade_phase(etcd: &Etcd) -> Option<StatusPhase> {
+    StatusPhase::read(upgrade_status(etcd)?.phase.as_deref()?)
+}
+
+pub(crate) fn updated_members(members: &[UpgradeMember]) -> usize {
+    let is_updated = |member: &&UpgradeMember| member.phase.as_deref() == Some("Replaced");
+    members.iter().filter(is_updated).count()
+}
+
+pub(crate) fn key(etcd: &Etcd) -> Key {
+    let namespace = etcd.metadata.namespace.clone().unwrap_or_default();
+    (namespace, etcd.metadata.name.clone().unwrap_or_default())
 }
 
 pub(crate) fn is_paused(etcd: &Etcd) -> bool {

@@ -7,8 +7,10 @@ use druid_api::conditions::{self, Kind};
 use druid_api::upgrade_settings::upgrade_settings;
 use druid_api::{Condition, Etcd, EtcdStatus, UpgradeStatus, names};
 use druid_operator_core::render::Spec;
+use druid_operator_core::rollout::is_image_missing;
 use druid_operator_core::status::Lookup;
 use druid_operator_core::upgrade_summary::StatusPhase;
+use druid_upgrade::etcd::version::Version;
 use druid_upgrade::problem::Diagnostic as _;
 use druid_util::lines::Lines;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -20,6 +22,9 @@ use self::members::Member;
 use super::colour::Colours;
 use super::etcd_object::{EtcdObject, annotation, is_acknowledged, is_paused};
 use super::table::{Cell, lines};
+use super::version_change::{
+    VersionRefusal, VersionRequest, Versions, describe_path, missing_image,
+};
 
 #[derive(Clone, Debug)]
 pub struct PreflightInputs {
@@ -27,6 +32,8 @@ pub struct PreflightInputs {
     pub stateful_set: Lookup<StatefulSet>,
     /// `Missing` is treated as an empty list.
     pub pods: Lookup<Vec<Pod>>,
+    /// The version that the user plans to request.
+    pub to: Option<VersionRequest>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -37,6 +44,9 @@ pub struct PreflightReport {
     hibernated: bool,
     members: Vec<Member>,
     under_way: Option<String>,
+    /// The version that the members leave, followed by the version after each step to `--to`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    path: Option<Vec<Version>>,
     #[serde(rename = "against", serialize_with = "blocker::serialize")]
     blockers: Vec<UpgradeBlocker>,
     warnings: Vec<String>,
@@ -55,6 +65,7 @@ pub fn judge(inputs: &PreflightInputs) -> PreflightReport {
         hibernated: false,
         members: Vec::new(),
         under_way: None,
+        path: None,
         blockers: Vec::new(),
         warnings: Vec::new(),
     };
@@ -80,7 +91,8 @@ impl PreflightReport {
         let nothing = EtcdStatus::default();
         let status = etcd.status.as_ref().unwrap_or(&nothing);
         self.hibernated = etcd.spec.replicas.0 == 0;
-        self.check_requests(etcd);
+        self.check_requests(etcd, inputs.to);
+        self.check_versions(etcd, inputs.to);
         self.check_spec(etcd);
         if let Some(upgrade) = &status.upgrade {
             self.upgrade(etcd, upgrade);
@@ -98,8 +110,8 @@ impl PreflightReport {
         self.collect_warnings(etcd, status);
     }
 
-    /// Checks for a deletion, a suspension, an opt-out and a pause.
-    fn check_requests(&mut self, etcd: &Etcd) {
+    /// Checks for a deletion, a suspension, an opt-out and a pause. A requested version takes precedence over an opt-out.
+    fn check_requests(&mut self, etcd: &Etcd, to: Option<VersionRequest>) {
         let upgrade = upgrade_settings(etcd);
         let found = [
             (
@@ -111,7 +123,7 @@ impl PreflightReport {
                 UpgradeBlocker::Suspended,
             ),
             (
-                upgrade.enabled == Some(false) && upgrade.version.is_none(),
+                upgrade.enabled == Some(false) && upgrade.version.is_none() && to.is_none(),
                 UpgradeBlocker::OptedOut,
             ),
             (
@@ -124,6 +136,18 @@ impl PreflightReport {
         ];
         let found = found.into_iter().filter(|(is, _)| *is);
         self.blockers.extend(found.map(|(_, blockers)| blockers));
+    }
+
+    /// Checks the version in the spec, and the path to the version that the user plans to request.
+    fn check_versions(&mut self, etcd: &Etcd, to: Option<VersionRequest>) {
+        let mut refusals = Vec::from_iter(missing_image(etcd));
+        match to.map(|request| path_to(etcd, request)) {
+            Some(Ok(path)) => self.path = Some(path),
+            Some(Err(refusal)) if !refusals.contains(&refusal) => refusals.push(refusal),
+            Some(Err(_)) | None => {}
+        }
+        self.blockers
+            .extend(refusals.into_iter().map(UpgradeBlocker::Version));
     }
 
     fn check_spec(&mut self, etcd: &Etcd) {
@@ -140,6 +164,12 @@ impl PreflightReport {
         let text = |it: &Option<String>| it.clone().unwrap_or_default();
         let (reason, message) = (text(&upgrade.reason), text(&upgrade.message));
         let blockers = match StatusPhase::read(&word) {
+            // `check_versions` has reported this refusal.
+            Some(StatusPhase::Refused)
+                if is_image_missing(upgrade) && missing_image(etcd).is_some() =>
+            {
+                return;
+            }
             Some(StatusPhase::Refused) => UpgradeBlocker::Refused { reason, message },
             Some(StatusPhase::RolledBack | StatusPhase::Blocked) => {
                 let attempt = upgrade.record.as_ref().map(|it| it.attempt);
@@ -216,6 +246,9 @@ impl PreflightReport {
             1 => format!("{namespace}/{name}: 1 upgrade blocker"),
             all => format!("{namespace}/{name}: {all} upgrade blockers"),
         });
+        if let Some(path) = &self.path {
+            text.add(format_args!("Path: {}", describe_path(path)));
+        }
         if self.hibernated {
             text.add(
                 "The Etcd is hibernated (spec.replicas is 0): there are no members to restart.",
@@ -247,6 +280,11 @@ impl PreflightReport {
         text.add("as `druid preflight --endpoints` does.");
         text
     }
+}
+
+fn path_to(etcd: &Etcd, request: VersionRequest) -> Result<Vec<Version>, VersionRefusal> {
+    let versions = Versions::from_etcd(etcd)?;
+    versions.path_to(versions.select(request)?)
 }
 
 fn condition_text(condition: &Condition) -> String {

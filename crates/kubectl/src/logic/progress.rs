@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use druid_api::{Etcd, Time, UpgradeMember, UpgradeSnapshot, UpgradeStatus};
+use druid_operator_core::rollout::is_image_missing;
 use druid_operator_core::upgrade_summary::StatusPhase;
+use druid_upgrade::problem::Diagnostic as _;
 use druid_util::lines::{Line, Lines};
 use jiff::Timestamp;
 use serde::Serialize;
 
 use super::age::age_of;
 use super::colour::{Colours, Tone};
-use super::etcd_object::{EtcdObject, is_acknowledged, is_paused};
+use super::etcd_object::{EtcdObject, is_acknowledged, is_paused, updated_members, upgrade_status};
 use super::table::{Cell, lines};
+use super::version_change::{VersionRefusal, missing_image};
 
 const BAR_WIDTH: usize = 20;
 
@@ -26,6 +29,15 @@ pub struct Progress {
     pub direction: Option<String>,
     pub from: Option<String>,
     pub to: Option<String>,
+    /// The version that the Etcd is to run in the end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target_version: Option<String>,
+    /// The versions that the members still have to reach.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub path: Vec<String>,
+    /// Set if the requested version has no image, and `message` is about something else.
+    #[serde(skip)]
+    pub missing_image: Option<VersionRefusal>,
     pub phase: Option<String>,
     pub reason: Option<String>,
     pub message: Option<String>,
@@ -92,13 +104,39 @@ impl Progress {
         let Some(etcd) = found.readable() else {
             return bare;
         };
-        let paused = is_paused(etcd);
-        let upgrade = found.status().and_then(|it| it.upgrade.as_ref());
-        // An Etcd that was never upgraded can have a `status.upgrade` without a phase.
-        let upgrade = upgrade.filter(|it| it.phase.is_some());
-        let Some(upgrade) = upgrade else {
-            return Self { paused, ..bare };
+        let unattempted = Self {
+            paused: is_paused(etcd),
+            missing_image: missing_image(etcd),
+            ..bare
         };
+        let Some(upgrade) = upgrade_status(etcd) else {
+            return unattempted;
+        };
+        let unattempted = Self {
+            target_version: upgrade.target_version.clone(),
+            path: upgrade.path.clone().unwrap_or_default(),
+            ..unattempted
+        };
+
+        // An Etcd that was never upgraded has a `status.upgrade` without a phase.
+        if upgrade.phase.is_none() {
+            return unattempted;
+        }
+        // The versions and the members of an earlier attempt would look like the progress of the refused request.
+        if is_image_missing(upgrade) {
+            return Self {
+                phase: upgrade.phase.clone(),
+                reason: upgrade.reason.clone(),
+                message: upgrade.message.clone(),
+                last_transition_time: upgrade.last_transition_time.clone(),
+                missing_image: None,
+                ..unattempted
+            };
+        }
+        unattempted.with_attempt(etcd, upgrade)
+    }
+
+    fn with_attempt(self, etcd: &Etcd, upgrade: &UpgradeStatus) -> Self {
         let UpgradeStatus {
             from,
             to,
@@ -130,10 +168,9 @@ impl Progress {
         Self {
             halted: shown.is_some_and(StatusPhase::is_halted),
             acknowledged: attempt.is_some_and(|it| is_acknowledged(etcd, it)),
-            paused,
             latest_spec: LatestSpec::from_etcd(etcd),
             attempt,
-            members_done: count(&members, "Replaced"),
+            members_done: updated_members(&members),
             members,
             direction,
             from,
@@ -147,7 +184,7 @@ impl Progress {
             started_at,
             finished_at,
             last_transition_time,
-            ..bare
+            ..self
         }
     }
 
@@ -166,6 +203,19 @@ impl Progress {
         }
     }
 
+    /// Describes the way to the final target, unless the current attempt is all of it.
+    pub(crate) fn remaining_path(&self) -> Option<String> {
+        let target = self.path.last()?;
+        let is_last_attempt = self.path.len() == 1 && self.to.as_ref() == Some(target);
+        if is_last_attempt {
+            return None;
+        }
+        Some(format!(
+            "target {target}; remaining steps: {}",
+            self.path.join(", ")
+        ))
+    }
+
     /// Returns the current step or blocker, and the commands that continue the upgrade.
     pub(crate) fn notes(&self) -> Vec<String> {
         let (namespace, name) = (&self.namespace, &self.name);
@@ -174,6 +224,10 @@ impl Progress {
             notes.push(format!(
                 "the Etcd cannot be read ({why}): update kubectl-druid"
             ));
+        }
+        notes.extend(self.remaining_path());
+        if let Some(refusal) = &self.missing_image {
+            notes.push(format!("{}: {}", refusal.code(), refusal.with_remedy()));
         }
         if let Some(message) = self.message.as_ref().filter(|it| !it.is_empty())
             && !self.is(StatusPhase::Succeeded)
@@ -225,7 +279,7 @@ impl Progress {
     pub fn bar(&self) -> String {
         bar(
             self.members_done,
-            count(&self.members, "Replacing"),
+            restarting_members(&self.members),
             self.members.len(),
         )
     }
@@ -259,9 +313,9 @@ pub(super) fn bar(done: usize, under_way: usize, all: usize) -> String {
     bar
 }
 
-fn count(members: &[UpgradeMember], phase: &str) -> usize {
-    let in_phase = |it: &&UpgradeMember| it.phase.as_deref() == Some(phase);
-    members.iter().filter(in_phase).count()
+fn restarting_members(members: &[UpgradeMember]) -> usize {
+    let is_restarting = |member: &&UpgradeMember| member.phase.as_deref() == Some("Replacing");
+    members.iter().filter(is_restarting).count()
 }
 
 /// Renders a progress bar for each Etcd, followed by its notes.

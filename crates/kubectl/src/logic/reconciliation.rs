@@ -1,6 +1,7 @@
 //! `kubectl druid reconciliation trigger`: the progress of a requested reconcile.
 
 use std::fmt;
+use std::time::Duration;
 
 use druid_api::conditions::{self, Kind};
 use druid_api::{Etcd, names};
@@ -9,6 +10,7 @@ use serde::Serialize;
 
 use super::colour::{Colours, Tone};
 use super::etcd_object::annotation;
+use super::stop::{RECHECK_TIME, Stop, StopTimer, operator_activity};
 use super::table::{Cell, lines};
 use super::target::{Key, qualified_name};
 
@@ -19,8 +21,7 @@ pub enum ReconciliationState {
     Behind,
     Updating(String),
     Starting(String),
-    /// The operator reports an error for a new Etcd.
-    Failing(String),
+    Stopped(Stop),
     /// The members of a new Etcd are ready, but have stored no backup.
     AwaitingBackup(String),
     Done,
@@ -33,7 +34,7 @@ impl fmt::Display for ReconciliationState {
             Self::Behind => f.write_str("the status reflects an older spec"),
             Self::Updating(why) => write!(f, "pods are not up to date: {why}"),
             Self::Starting(why) => write!(f, "members are not ready: {why}"),
-            Self::Failing(why) => write!(f, "the operator reports an error: {why}"),
+            Self::Stopped(stop) => f.write_str(&stop.describe_wait()),
             Self::AwaitingBackup(why) => write!(f, "waiting for the first backup: {why}"),
             Self::Done => f.write_str("all members are up to date and ready"),
         }
@@ -42,6 +43,19 @@ impl fmt::Display for ReconciliationState {
 
 impl ReconciliationState {
     pub fn of(etcd: &Etcd) -> Self {
+        let state = Self::from_conditions(etcd);
+        let stop = match state {
+            // The attempt in the status belongs to an older spec, and the new spec may be its remedy.
+            Self::Asked | Self::Behind => Stop::before_reconcile(etcd),
+            Self::Updating(_) | Self::Starting(_) => {
+                Stop::from_attempt(etcd).or_else(|| Stop::before_reconcile(etcd))
+            }
+            Self::Stopped(_) | Self::AwaitingBackup(_) | Self::Done => None,
+        };
+        stop.map_or(state, Self::Stopped)
+    }
+
+    fn from_conditions(etcd: &Etcd) -> Self {
         let asked = [names::OPERATION, names::LEGACY_OPERATION];
         let is_asked = |it| annotation(etcd, it) == Some(names::OPERATION_RECONCILE);
         if asked.into_iter().any(is_asked) {
@@ -70,13 +84,11 @@ impl ReconciliationState {
             return unmet_condition(etcd, Kind::BackupReady).map_or(state, Self::AwaitingBackup);
         }
 
-        let status = etcd.status.as_ref();
-        match status.and_then(|status| status.last_errors.as_ref()?.first()) {
-            Some(error) => Self::Failing(error.description.clone()),
-            // A new Etcd has no older spec.
-            None if state == Self::Behind => Self::Asked,
-            None => state,
+        // A new Etcd has no older spec.
+        if state == Self::Behind {
+            return Self::Asked;
         }
+        state
     }
 }
 
@@ -103,9 +115,11 @@ pub struct Reconciliation {
     /// Whether all members are up to date and ready; `None` if the command did not wait.
     pub completed: Option<bool>,
     pub says: String,
-    /// Whether a permanent error occurred.
+    /// Whether a permanent error occurred, or the operator has stopped.
     #[serde(skip)]
     ended: bool,
+    #[serde(skip)]
+    stop_timer: StopTimer,
 }
 
 impl Reconciliation {
@@ -127,6 +141,7 @@ impl Reconciliation {
             completed: None,
             says,
             ended: !triggered,
+            stop_timer: StopTimer::default(),
         }
     }
 
@@ -136,13 +151,40 @@ impl Reconciliation {
         self.pods_up_to_date = Some(match state {
             ReconciliationState::Asked
             | ReconciliationState::Behind
-            | ReconciliationState::Failing(_)
+            | ReconciliationState::Stopped(_)
             | ReconciliationState::Updating(_) => false,
             ReconciliationState::Starting(_)
             | ReconciliationState::AwaitingBackup(_)
             | ReconciliationState::Done => true,
         });
         self.says = state.to_string();
+
+        let stop = if let ReconciliationState::Stopped(stop) = state {
+            Some(stop)
+        } else {
+            None
+        };
+        let lasted = self.stop_timer.observe(stop, Duration::from_secs(seconds));
+        // Even a halt can outlast the spec that ends it, until the upgrade engine has seen the new pod template.
+        if let Some(stop) = stop
+            && lasted >= stop.grace().max(RECHECK_TIME)
+        {
+            self.says = stop.with_remedy(&(self.namespace.clone(), self.name.clone()));
+            self.ended = true;
+        }
+    }
+
+    /// Adds what the operator is doing, which the conditions do not tell.
+    pub fn add_activity(&mut self, state: &ReconciliationState, etcd: &Etcd) {
+        let is_unexplained = matches!(
+            state,
+            ReconciliationState::Asked
+                | ReconciliationState::Behind
+                | ReconciliationState::Updating(_)
+        );
+        if is_unexplained && let Some(activity) = operator_activity(etcd) {
+            self.says = format!("{}; {activity}", self.says);
+        }
     }
 
     /// Records a failure to read the Etcd.

@@ -2,6 +2,7 @@
 
 mod operations;
 mod page;
+mod problems;
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,6 @@ use druid_operator_core::render::client_urls;
 use druid_operator_core::status::{Lookup, reported_versions};
 use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState, Status};
 use druid_upgrade::etcd::version::Version;
-use druid_upgrade::problem::Severity;
 use jiff::Timestamp;
 use kube_core::ResourceExt as _;
 use serde::Serialize;
@@ -47,7 +47,7 @@ pub struct StatusReport {
     /// Whether all sources of `operations` could be read.
     pub operations_complete: bool,
     pub backups: BackupSummary,
-    /// The critical findings and the warnings of `doctor`.
+    /// The critical findings and the warnings of `doctor`, without those that repeat the error of an upgrade.
     pub problems: Vec<Diagnosis>,
     /// The checks of `doctor` that could not run.
     pub unknown: Vec<Gap>,
@@ -78,6 +78,8 @@ impl StatusReport {
             .applied()
             .is_ok_and(|applied| applied.spec.replicas == 0);
 
+        let problems = problems::distinct(&report);
+
         Self {
             verdict: report.verdict,
             planned_outage: report.planned_outage.clone(),
@@ -85,7 +87,7 @@ impl StatusReport {
             retired: report.retired,
             endpoints: endpoints(etcd),
             versions: versions(etcd, &report.members),
-            operations: operations::unfinished(observed, &report),
+            operations: operations::unfinished(observed, &report, &problems),
             operations_complete: operations::are_sources_readable(observed),
             backups,
             namespace: report.namespace,
@@ -98,11 +100,7 @@ impl StatusReport {
                 .into_iter()
                 .map(|member| MemberStatus::new(observed, member))
                 .collect(),
-            problems: report
-                .findings
-                .into_iter()
-                .filter(|finding| finding.severity != Severity::Note)
-                .collect(),
+            problems,
             unknown: report.unknown,
             skipped: report.skipped,
         }

@@ -191,6 +191,11 @@ pub(crate) fn qualified_name((namespace, name): &Key) -> String {
     format!("{namespace}/{name}")
 }
 
+/// Returns a command of the plugin for this Etcd, which the user can copy.
+pub(crate) fn command(subcommand: &str, (namespace, name): &Key) -> String {
+    format!("kubectl druid {subcommand} {name} -n {namespace}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -114,7 +114,7 @@ const ROLLING: &str = "updating main-1 from 3.4.34 to 3.5.27";
 const REFUSED: &str = "main-2 does not respond: connection refused: start main-2, or check its endpoint, \
     certificates and network";
 const HALTED: &str =
-    "3 snapshots failed (last error: disk full); no member was restarted: fix the backup store";
+    "disk full; 3 snapshots failed, and no member was restarted: fix the backup store";
 
 fn fleet() -> Vec<EtcdObject> {
     let mut paused = with(
@@ -255,6 +255,7 @@ fn observed(etcd: Value) -> PreflightInputs {
         etcd: EtcdObject::from(etcd),
         stateful_set: Lookup::Found(stateful_set("main", "x/etcd-wrapper:v0.6.2")),
         pods: Lookup::Found(pods()),
+        to: None,
     }
 }
 
@@ -597,7 +598,7 @@ fn only_the_current_halt_is_acknowledged() {
     for halted in ["Blocked", "RolledBack"] {
         let expected = PlannedChange::Write {
             patch: patch.clone(),
-            says: format!("has its halt acknowledged: {HALTED}"),
+            says: "has its halt acknowledged; the operator retries".to_owned(),
         };
         assert_eq!(of(&phase(halted)), Ok(expected));
     }
@@ -612,6 +613,18 @@ fn only_the_current_halt_is_acknowledged() {
     assert!(is_already(ChangeRequest::Acknowledge, &before));
     before["status"]["upgrade"]["record"] = Value::Null;
     assert_eq!(of(&before), not(NotHalted::NoRecord));
+}
+
+#[test]
+fn resume_of_a_halted_upgrade_names_acknowledge() {
+    let mut halted = with("main", upgrade("Blocked", None, HALTED, ["old"; 3]));
+    let error = decided(ChangeRequest::Resume, &halted).unwrap_err();
+    let command = "kubectl druid upgrade acknowledge main -n shoot";
+    assert!(error.to_string().ends_with(command), "{error}");
+
+    halted["metadata"]["annotations"] =
+        json!({ "druid.gardener.cloud/acknowledge-upgrade-halt": "3" });
+    assert!(is_already(ChangeRequest::Resume, &halted));
 }
 
 #[test]
@@ -741,6 +754,48 @@ fn conditions_of_an_older_spec_are_ignored() {
     );
     starts["spec"]["replicas"] = json!(0);
     assert_eq!(of(&starts), ReconciliationState::Done, "it is hibernated");
+}
+
+/// Observes the Etcd for a minute, and returns the row of its reconcile.
+fn waited_for(object: &Value) -> Reconciliation {
+    let etcd = read(object);
+    let state = ReconciliationState::of(&etcd);
+    let mut row = Reconciliation::triggered(&("shoot".to_owned(), "main".to_owned()));
+    for seconds in [0, 60] {
+        assert!(!row.is_over(), "the operator gets one more check");
+        row.observed(&state, seconds);
+        row.add_activity(&state, &etcd);
+    }
+    row
+}
+
+#[test]
+fn reconciliation_reports_the_activity_and_ends_at_a_refusal() {
+    let mut updating = reconciled();
+    updating["status"]["conditions"][5] = condition("AllMembersUpdated", "False", "R", "old");
+    updating["status"]["lastOperation"] = json!({
+        "type": "Reconcile", "state": "Processing", "description": "restarting main-1", "runID": "r",
+        "lastUpdateTime": "2026-11-24T10:00:00Z",
+    });
+    let row = waited_for(&updating);
+    assert!(!row.is_over() && row.says.ends_with("restarting main-1"));
+
+    for phase in ["Refused", "Blocked"] {
+        let mut stopped = updating.clone();
+        stopped["status"]["upgrade"] = upgrade(phase, Some("Code"), "the cause", ["old"; 3]);
+        let row = waited_for(&stopped);
+        assert!(row.is_over() && row.is_failed(), "{phase}");
+        assert!(row.says.starts_with("Code: the cause; "), "{}", row.says);
+
+        // The new spec may be the remedy.
+        stopped["metadata"]["generation"] = json!(3);
+        assert!(!waited_for(&stopped).is_over(), "{phase}");
+    }
+
+    updating["metadata"]["generation"] = json!(3);
+    updating["status"]["lastErrors"] = json!([{ "code": "C", "description": "invalid quota", "observedAt": "2026-11-24T10:00:00Z" }]);
+    let row = waited_for(&updating);
+    assert!(row.is_over() && row.says.contains("invalid quota"));
 }
 
 #[test]

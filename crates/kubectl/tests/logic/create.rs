@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use druid_api::Etcd;
-use druid_kubectl::logic::ReconciliationState;
 use druid_kubectl::logic::create::{
     CreateOptions, CreateWarning, ImageSource, ImagesUnknown, Refusal, Requests, Spread,
     StoreCredentials, StoreUrl, StoreUrlError, Topology, image_source, keep_min_domains, manifest,
     read_releases, require_same, require_unused_store, select_version,
 };
+use druid_kubectl::logic::{ReconciliationState, Stop};
 use druid_upgrade::etcd::version::Minor;
 use druid_util::quantity::Quantity;
 use serde_json::{Value, json};
@@ -410,7 +410,7 @@ fn wait_reports_errors_and_ends_with_the_first_backup() {
     };
 
     let error = json!([{ "code": "", "description": "no image", "observedAt": at }]);
-    let failing = ReconciliationState::Failing("no image".to_owned());
+    let failing = ReconciliationState::Stopped(Stop::Failing("no image".to_owned()));
     assert_eq!(state(&[], error), failing);
 
     let ready = state(&["AllMembersUpdated", "AllMembersReady"], Value::Null);

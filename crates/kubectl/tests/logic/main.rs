@@ -4,3 +4,4 @@ mod cli;
 mod create;
 mod doctor;
 mod restore_plan;
+mod version_change;

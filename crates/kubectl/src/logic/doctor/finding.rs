@@ -599,7 +599,7 @@ impl Finding {
     }
 
     /// Returns whether the finding explains why an upgrade is not progressing.
-    pub(super) fn is_of_upgrade(&self) -> bool {
+    pub(crate) fn is_of_upgrade(&self) -> bool {
         matches!(
             self,
             Self::UpgradeHalted { .. }

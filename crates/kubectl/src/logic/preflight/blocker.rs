@@ -7,6 +7,8 @@ use druid_upgrade::problem::Diagnostic;
 use serde::{Serialize, Serializer};
 use thiserror::Error;
 
+use crate::logic::version_change::VersionRefusal;
+
 /// A blocker that `kubectl druid preflight` finds in the Kubernetes objects of an Etcd.
 ///
 /// `docs/reference/codes.md` is generated from the doc comments of the variants.
@@ -30,6 +32,9 @@ pub enum UpgradeBlocker {
     /// The spec is invalid; see the spec errors.
     #[error("{0}")]
     Spec(SpecError),
+    /// The version in the spec or in `--to` is refused; see the refusals of `upgrade start`.
+    #[error("{0}")]
+    Version(VersionRefusal),
     /// No operator has written the status of the Etcd.
     #[error("the Etcd has no status")]
     NoStatus,
@@ -114,6 +119,7 @@ impl Diagnostic for UpgradeBlocker {
             Self::OptedOut => "OptedOut",
             Self::Paused { .. } => "Paused",
             Self::Spec(problem) => problem.code(),
+            Self::Version(refusal) => refusal.code(),
             Self::NoStatus => "NoStatus",
             Self::NoCondition(_) => "NoCondition",
             Self::Condition { .. } => "Condition",
@@ -141,6 +147,7 @@ impl Diagnostic for UpgradeBlocker {
                 format!("kubectl druid upgrade resume {name} -n {namespace}")
             }
             Self::Spec(problem) => problem.remedy(),
+            Self::Version(refusal) => refusal.remedy(),
             Self::NoStatus | Self::NoCondition(_) => {
                 "check that the operator is running, and read its log for this Etcd".to_owned()
             }

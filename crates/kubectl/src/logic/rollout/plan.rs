@@ -289,6 +289,7 @@ fn foreseen_refusals(inputs: PlanInputs<'_>) -> BTreeMap<Key, String> {
                 .get(&key)
                 .map_or(Lookup::Missing, |it| Lookup::Found((*it).clone())),
             pods: Lookup::Found(pods.remove(&key).into_iter().flatten().cloned().collect()),
+            to: None,
         });
         key.zip(judged.blockers().first().map(Diagnostic::with_remedy))
     });

@@ -13,7 +13,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube_core::ResourceExt as _;
 use serde::Serialize;
 
-use crate::logic::doctor::{DoctorInputs, Finding, Report};
+use super::problems::is_upgrade_error_reported;
+use crate::logic::doctor::{Diagnosis, DoctorInputs, Finding, Report};
 use crate::logic::{Progress, TaskRow};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -30,7 +31,11 @@ pub struct Operation {
 }
 
 /// Returns the operations, with the pending ones last.
-pub(super) fn unfinished(observed: &DoctorInputs, report: &Report) -> Vec<Operation> {
+pub(super) fn unfinished(
+    observed: &DoctorInputs,
+    report: &Report,
+    problems: &[Diagnosis],
+) -> Vec<Operation> {
     let mut operations = Vec::new();
     if let Answered::Known(tasks) = &report.tasks {
         operations.extend(tasks.iter().filter_map(task));
@@ -41,7 +46,7 @@ pub(super) fn unfinished(observed: &DoctorInputs, report: &Report) -> Vec<Operat
     let controller_work = etcd
         .readable()
         .and_then(deletion)
-        .or_else(|| update(report.upgrade.as_ref()?))
+        .or_else(|| update(report.upgrade.as_ref()?, problems))
         .or_else(|| reconcile(etcd.status()?))
         .or_else(|| withheld_reconcile(report));
     operations.extend(controller_work);
@@ -92,21 +97,25 @@ fn deletion(etcd: &Etcd) -> Option<Operation> {
 }
 
 /// An upgrade, a rollback or a rolling restart.
-fn update(progress: &Progress) -> Option<Operation> {
+fn update(progress: &Progress, problems: &[Diagnosis]) -> Option<Operation> {
     let phase = progress.phase.as_deref()?;
     if phase == StatusPhase::Succeeded.word() {
         return None;
     }
 
-    let mut parts = vec![
-        progress.operation(),
-        format!(
+    let mut parts = Vec::new();
+    if progress.direction.is_some() {
+        parts.push(progress.operation());
+        parts.push(format!(
             "{} of {} members updated",
             progress.members_done,
             progress.members.len()
-        ),
-    ];
-    parts.extend(progress.message.clone());
+        ));
+    }
+    parts.extend(progress.remaining_path());
+    if !is_upgrade_error_reported(progress, problems) {
+        parts.extend(progress.message.clone());
+    }
 
     Some(Operation {
         kind: "update",

@@ -9,7 +9,7 @@ use super::{MemberStatus, Operation, StatusReport};
 use crate::logic::age::age_of;
 use crate::logic::colour::{Colours, Tone};
 use crate::logic::doctor::page::{describe, describe_doubt};
-use crate::logic::doctor::{Gap, Member, OverallHealth};
+use crate::logic::doctor::{Diagnosis, Finding, Gap, Member, OverallHealth};
 use crate::logic::fields::{abbreviate, add_field, add_unwrapped_field};
 use crate::logic::table::{Cell, lines};
 
@@ -151,6 +151,13 @@ impl StatusReport {
         add_unwrapped_field(text, "Diagnose", &format!("kubectl druid doctor {target}"));
         if self.backups.store.is_some() && self.backups.blocker.is_some() {
             add_unwrapped_field(text, "", &format!("kubectl druid backups {target}"));
+        }
+
+        let is_halt =
+            |problem: &Diagnosis| matches!(problem.finding, Finding::UpgradeHalted { .. });
+        if self.problems.iter().any(is_halt) {
+            let acknowledge = format!("kubectl druid upgrade acknowledge {target}");
+            add_unwrapped_field(text, "Continue", &acknowledge);
         }
     }
 }

@@ -1,11 +1,14 @@
 //! Tests `kubectl druid status` and `backups` on the cluster states of the `doctor` tests.
 
+use std::time::Duration;
+
 use druid_backup_core::catalog::{Catalog, Detail};
 use druid_backup_core::listing::Listing;
 use druid_backup_core::names::Prefix;
 use druid_backup_core::restorable::ReadSoFar;
 use druid_kubectl::logic::backups::{BackupsReport, NoCatalog, spec_for_listing};
 use druid_kubectl::logic::status::StatusReport;
+use druid_sidecar_core::backup_report::failure_patch;
 
 use super::*;
 
@@ -125,6 +128,36 @@ fn status_fits_one_screen_in_each_state() {
         pages.push(page.to_string());
     }
     golden("status.txt", &pages.join("-----\n"));
+}
+
+#[test]
+fn status_prints_the_error_of_a_halt_once() {
+    const CAUSE: &str = "cannot write: EACCES";
+    let mut inputs = halted();
+    let mut object = json!(inputs.etcd.etcd.as_ref().unwrap());
+    let upgrade = &mut object["status"]["upgrade"];
+    upgrade["phase"] = json!("Blocked");
+    upgrade["reason"] = json!("SnapshotFailed");
+    upgrade["message"] = json!(format!("{CAUSE}; 3 snapshots failed"));
+    inputs.etcd = EtcdObject::from(object);
+    let failed = task(
+        "main-upgrade-3-try-3",
+        60,
+        &snapshot(),
+        &state("Failed", CAUSE),
+    );
+    inputs.tasks = found(json!([failed]));
+
+    for failure in [None, Some((CAUSE, Duration::from_hours(1)))] {
+        let mut leases = leases([1; 3], 41);
+        json_patch::merge(&mut leases[0], &failure_patch(failure));
+        inputs.leases = found(leases);
+
+        let page = StatusReport::new(&inputs, now()).text(now(), Colours::Off);
+        assert_eq!(page.matches("EACCES").count(), 1, "{page}");
+        assert_eq!(page.contains("BackupOld"), failure.is_some(), "{page}");
+        assert!(page.contains("kubectl druid upgrade acknowledge main -n shoot"));
+    }
 }
 
 #[test]
