@@ -9,7 +9,6 @@ use tempfile::TempDir;
 use test_support::druid_binary;
 
 use test_support::docs::{Block, blocks, tutorial};
-use test_support::operator::api_server::ApiServer;
 use test_support::operator::etcd::{self, Address, Tls};
 use test_support::operator::namespace::{Namespace, condition, text};
 use test_support::operator::writer::Writer;
@@ -203,36 +202,6 @@ fn status_follows_an_etcd_with_tls_through_restore_quorum_loss_and_hibernation()
     ns.patch("main", &json!({ "spec": { "replicas": 0 } }));
     assert!(await_status("main is hibernated").contains(OLD));
     shell.run("kubectl druid backups main", 1);
-}
-
-#[test]
-#[ignore = "slow: the guides' `kubectl wait` returns only once the real members run the requested version"]
-fn upgrade_and_rollback_guides_lose_no_write_and_keep_an_api_server_running() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "guide-upgrade");
-    let writer = backed_up(&ns);
-    // The test's spec has `enabled: false`, which the guide's preflight would report as a blocker.
-    let version = json!({ "enabled": null, "version": "3.4" });
-    ns.patch("main", &json!({ "spec": { "upgrade": version } }));
-    let shell = Shell::new(&ns);
-    let writes_per_second = 5;
-    let mut server = ApiServer::start(&ns, "main", None, writes_per_second);
-
-    let report = server.measure(|| {
-        shell.follow(blocks("guides/upgrade.md"));
-        assert_eq!(ns.versions("main", None), [NEW.to_owned()].into());
-        shell.follow(blocks("guides/rollback.md"));
-        assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
-    });
-    println!("{report}");
-    server.finish();
-
-    assert!(report.ended_watches.is_empty(), "{report}");
-    ns.await_release("main", OLD);
-    writer.finish();
 }
 
 /// Restores from a copy of the backups, checks that the new Etcd has the data of `main`, and deletes the new Etcd.

@@ -176,7 +176,8 @@ mod tests {
 
     #[test]
     fn failure_is_the_cause_without_the_summary_of_the_task() {
-        let description = "[Operation: Execution, Code: C] message: failed to create snapshot, cause: disk full";
+        let description =
+            "[Operation: Execution, Code: C] message: failed to create snapshot, cause: disk full";
         let work = after(json!({ "state": "Failed", "lastErrors": [{
             "code": "C", "description": description, "observedAt": "2026-01-01T00:00:00Z",
         }] }));

@@ -144,7 +144,8 @@ fn the_history_has_the_origin_of_the_last_upgrade_even_if_it_was_withdrawn() {
     let rolled_back = upgrade("3.6.15", "Rollback");
 
     let mut without_origin = upgraded.clone();
-    without_origin["history"] = json!({ "upgradedTo": "3.5.27", "finishedAt": upgraded["finishedAt"] });
+    without_origin["history"] =
+        json!({ "upgradedTo": "3.5.27", "finishedAt": upgraded["finishedAt"] });
     assert_eq!(origin_after(&[&without_origin, &restarted]), "3.4.34");
     assert_eq!(origin_after(&[&upgraded, &rolled_back]), Value::Null);
 

@@ -1,5 +1,7 @@
 //! Upgrades beyond the feature gate and their rollbacks, under constant writes and without any write.
 
+mod guides;
+
 use serde_json::json;
 
 use super::image::change_images;
@@ -39,11 +41,19 @@ fn upgrade_to_3_6_and_rollback_lose_no_write() {
     ns.ready("main", &spec);
     let writer = Writer::start(Address::plain(ns.client("main")));
     let shell = Shell::new(&ns);
-    for (minor, attempt, version) in [("3.6", 1, LATER[1]), ("3.5", 2, LATER[0])] {
-        shell.run(
-            &example("guides/upgrade.md", "kubectl patch", &[("3.6", minor)]),
-            0,
-        );
+    let upgrade = format!(
+        "{}\nkubectl druid upgrade start main --to 3.6 --wait",
+        example("guides/upgrade.md", "kubectl patch", &[])
+    );
+    let rollback = example("guides/rollback.md", "upgrade rollback", &[]);
+    let steps = [
+        (&upgrade, 1, LATER[1]),
+        (&rollback, 2, LATER[0]),
+        // Repeating the rollback starts no attempt.
+        (&rollback, 2, LATER[0]),
+    ];
+    for (commands, attempt, version) in steps {
+        shell.run(commands, 0);
         ns.await_phase("main", attempt, version, "Succeeded");
         assert_eq!(ns.versions("main", None), [version.to_owned()].into());
         let tasks: Vec<_> = ns.tasks().into_keys().collect();
