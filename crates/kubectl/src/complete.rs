@@ -148,7 +148,7 @@ mod tests {
     fn commands_flags_and_values_are_completed_in_valid_positions() {
         for (line, choices, last) in [
             ("do", &["doctor"][..], NO_FILES),
-            ("upgrade st", &["status"], NO_FILES),
+            ("upgrade st", &["start", "status"], NO_FILES),
             ("-n shoot upgrade pa", &["pause"], NO_FILES),
             ("--namespace=shoot upgrade pa", &["pause"], NO_FILES),
             ("doctor main --out", &["--output"], NO_FILES),
