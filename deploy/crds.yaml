@@ -45,7 +45,6 @@ spec:
       type: integer
     - jsonPath: .status.upgrade.phase
       name: Upgrade
-      priority: 1
       type: string
     - jsonPath: .status.upgrade.reason
       name: Upgrade Reason
@@ -1902,7 +1901,7 @@ spec:
                     description: |-
                       Overrides the operator's upgrade feature gate for this Etcd: `true` selects the newer etcd version, and `false`
                       selects the older version, with a rollback if necessary. Default: the value of the feature gate. If neither is
-                      set, the cluster keeps its current version.
+                      set, the cluster keeps its current version, and a new cluster gets the latest patch version of etcd 3.5.
                     type: boolean
                   holdLast:
                     description: |-
@@ -3066,6 +3065,13 @@ spec:
                     description: Number of failed snapshots in this attempt.
                     format: int64
                     type: integer
+                  availableVersions:
+                    description: >-
+                      The etcd versions that have an image in the operator's image vector, in
+                      ascending order.
+                    items:
+                      type: string
+                    type: array
                   awaitedWaves:
                     description: >-
                       The earlier waves of the `rollout` that have selected an Etcd while the upgrade
@@ -3115,6 +3121,11 @@ spec:
                           succeeds.
                         format: date-time
                         type: string
+                      upgradedFrom:
+                        description: |-
+                          The version at the start of the last upgrade attempt, even if that attempt was refused or withdrawn.
+                          `kubectl druid upgrade rollback` returns to its minor version. A rollback clears it.
+                        type: string
                       upgradedTo:
                         description: >-
                           The target version of the last upgrade that restarted a member. A rollback
@@ -3152,6 +3163,13 @@ spec:
                   message:
                     description: Human-readable explanation of `reason`, with the remedy.
                     type: string
+                  path:
+                    description: |-
+                      The versions that the members still have to reach, one per attempt, ending with `targetVersion`. Unset if no
+                      version change is outstanding.
+                    items:
+                      type: string
+                    type: array
                   pendingVersion:
                     description: >-
                       etcd version to which the cluster will be upgraded when the operator's
@@ -3433,8 +3451,13 @@ spec:
                     description: Start time of the attempt.
                     format: date-time
                     type: string
+                  targetVersion:
+                    description: >-
+                      etcd version that the Etcd is to run in the end. It can be several attempts
+                      away.
+                    type: string
                   to:
-                    description: Target etcd version.
+                    description: etcd version at the end of the attempt.
                     type: string
                   waitingSince:
                     description: Start time of the current wait.

@@ -413,15 +413,12 @@ async fn status_scale_and_columns_are_served() {
     };
     let etcds = columns("etcds");
     let expected = "NAME,READY,QUORATE,ALL MEMBERS READY,BACKUP READY,CLUSTER ID MISMATCH,AGE,\
-                    CLUSTER SIZE,CURRENT REPLICAS,READY REPLICAS,VERSION,UPGRADE,UPGRADE REASON";
+                    CLUSTER SIZE,CURRENT REPLICAS,READY REPLICAS,UPGRADE,UPGRADE REASON,VERSION";
     assert_eq!(etcds[0].join(","), expected);
     assert_eq!(etcds[1][..3], ["main", "true", "True"]);
-    assert!(etcds[1].ends_with(&["3.4.34,3.5.27", "Rolling", "ComingUp"].map(str::to_owned)));
+    assert!(etcds[1].ends_with(&["Rolling", "ComingUp", "3.4.34,3.5.27"].map(str::to_owned)));
     let default_columns = cluster.kubectl(&["get", "etcds", "-n", "served"]);
-    assert!(
-        default_columns.trim_end().ends_with("Rolling"),
-        "{default_columns}"
-    );
+    assert!(default_columns.contains("Rolling"), "{default_columns}");
     let task = json!({ "config": { "onDemandSnapshot": { "type": "full" } }, "etcdName": "main" });
     create(&client, "served", &object("EtcdOpsTask", &task))
         .await

@@ -114,7 +114,6 @@ use super::schema::{DNS_LABEL, immutable, rule};
         priority = 1
     ),
     // The remaining columns are last, so that the others have the same positions as with etcd-druid, also with `-o wide`.
-    printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
     printcolumn(name = "Upgrade", type_ = "string", json_path = ".status.upgrade.phase"),
     printcolumn(
         name = "Upgrade Reason",
@@ -122,6 +121,7 @@ use super::schema::{DNS_LABEL, immutable, rule};
         json_path = ".status.upgrade.reason",
         priority = 1
     ),
+    printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
     crates(kube_core = "::kube_core")
 )]
 #[serde(rename_all = "camelCase")]

@@ -133,8 +133,12 @@ pub fn run(options: &Deploy) -> Result<ExitCode, Box<dyn Error>> {
         return Ok(ExitCode::FAILURE);
     }
     let before = installed.and_then(|it| it.gate);
-    let gate = gate.or(before).unwrap_or(false);
-    let word = if gate { "on" } else { "off" };
+    let gate = gate.or(before);
+    let word = match gate {
+        Some(true) => "on",
+        Some(false) => "off",
+        None => "not set",
+    };
     println!(
         "{NAMESPACE}/{NAME}: ready after {:.1} s, UpgradeEtcdVersion is {word}",
         start.elapsed().as_secs_f64()
@@ -220,7 +224,7 @@ pub fn uninstall(cluster: &Target, by: Installer) -> Result<(), Box<dyn Error>> 
     feed(kubectl, &deploy::objects(false, None)?)
 }
 
-fn print_next_steps(cluster: &Target, gate: bool) {
+fn print_next_steps(cluster: &Target, gate: Option<bool>) {
     let (kubectl, flags) = (cluster.typed(), cluster.flags());
     if let Some(environment) = cluster.environment() {
         println!("  {environment}");
@@ -228,7 +232,7 @@ fn print_next_steps(cluster: &Target, gate: bool) {
     println!("  {kubectl} apply -f deploy/example.yaml");
     println!("  {kubectl} get etcds --all-namespaces -o wide --watch");
     println!("  {kubectl} --namespace {NAMESPACE} logs deployment/{NAME} --follow");
-    let other = if gate { "off" } else { "on" };
+    let other = if gate == Some(false) { "on" } else { "off" };
     println!("  cargo xtask deploy{flags} --gate {other}");
 }
 

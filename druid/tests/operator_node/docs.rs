@@ -121,6 +121,16 @@ fn assert_status_describes_the_members(shell: &Shell) {
     let row = shell.output("kubectl get etcd main --no-headers");
     assert_eq!(row.split_whitespace().last(), Some(OLD));
 
+    let build = shell.json("kubectl druid version -o json");
+    let version = match build["commit"].as_str() {
+        Some(commit) => format!("{}+{commit}", env!("CARGO_PKG_VERSION")),
+        None => env!("CARGO_PKG_VERSION").to_owned(),
+    };
+    assert_eq!(build["operators"][0]["version"], version, "{build}");
+    for ordinal in 0..3 {
+        assert_eq!(build["sidecars"][ordinal]["version"], version, "{build}");
+    }
+
     let status = shell.json("kubectl druid status main -o json");
     assert_eq!(status["versions"], json!([OLD]));
     assert!(status["backups"]["restorable"]["known"].is_object());

@@ -44,7 +44,9 @@ fn feature_gates(text: &mut String) {
     for gate in Gate::ALL {
         let default = match gate {
             Gate::UseEtcdWrapper => "Enabled",
-            Gate::UpgradeEtcdVersion => "Not set: each Etcd keeps its current version",
+            Gate::UpgradeEtcdVersion => {
+                "Not set: each Etcd keeps its version, and a new Etcd gets 3.5"
+            }
         };
         row(text, &[&code(gate.word()), default]);
     }

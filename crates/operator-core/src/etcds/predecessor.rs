@@ -47,7 +47,7 @@ impl Predecessor {
     }
 
     /// Returns the version to start on, or `None` if any version will do. The data records no patch version, so
-    /// without a setting it is the latest patch.
+    /// without a restored state or a setting it is the latest patch.
     ///
     /// # Errors
     /// Fails if the version is unknown or has no image.
@@ -76,13 +76,12 @@ impl Predecessor {
                 Ok(None)
             };
         };
-        // With a setting, the engine makes any change from the recorded version, after a snapshot.
-        let preferred = match requested {
-            Some(requested) => vec![self.recorded_version.unwrap_or(requested), requested],
-            None => Vec::new(),
-        };
         let latest_first = catalog.releases.versions().into_iter().rev();
-        let mut candidates = preferred.into_iter().chain(latest_first);
+        let mut candidates = self
+            .recorded_version
+            .into_iter()
+            .chain(requested)
+            .chain(latest_first);
         let found = candidates.find(|it| it.minor == minor && catalog.image(*it).is_ok());
         found.map(Some).ok_or(SpecError::NoImageForData { minor })
     }

@@ -30,6 +30,7 @@ mod tests;
 use druid_upgrade::etcd::version::Version;
 
 pub use self::inputs::{Approval, VersionEvidence, VersionInputs};
+pub use self::path::is_reversed;
 pub use self::target::has_approval_expired;
 use self::target::{VersionTarget, select_target};
 pub use self::template::VersionSource;

@@ -89,7 +89,7 @@ fn a_namespace_returns_from_an_export_with_and_without_pvcs_and_from_the_recover
     let Some(operator) = Operator::shared().filter(|_| has_age()) else {
         return;
     };
-    // Without a gate and a version in the spec, a new Etcd would start on the old version.
+    // Without a gate and a version in the spec, only the PVCs or the restored state show the version.
     let _alone = Operator::alone();
     operator.install(None);
     let ns = Namespace::new(operator, "exported");

@@ -2,6 +2,7 @@
 
 use druid_api::upgrade_settings::{upgrade_annotation_error, upgrade_settings};
 use druid_api::{Etcd, EtcdStatus, UpgradeStatus};
+use druid_operator_core::etcds::version::is_reversed;
 use druid_operator_core::rollout::UnfinishedChange;
 use druid_operator_core::status::reported_versions;
 use druid_upgrade::etcd::version::{Minor, Version, step, upgrade_path};
@@ -152,8 +153,11 @@ impl Versions {
 /// The operator finishes or reverses a started change first, so that no cluster runs three versions.
 fn finish_or_reverse(change: UnfinishedChange, target: Version) -> (Version, Version) {
     let UnfinishedChange { from, to, .. } = change;
-    let reverses = target.clamp(from.min(to), from.max(to)) == from;
-    if reverses { (to, from) } else { (from, to) }
+    if is_reversed(from, to, target) {
+        (to, from)
+    } else {
+        (from, to)
+    }
 }
 
 /// The members of a new Etcd have not reported a version yet, but its StatefulSet has one.

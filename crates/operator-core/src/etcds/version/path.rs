@@ -42,12 +42,20 @@ fn end_of_started_attempt(
         return None;
     }
 
-    let is_reversed = target.clamp(from.min(to), from.max(to)) == from;
-    if is_reversed && catalog.image(from).is_ok() {
+    if is_reversed(from, to, target) && catalog.image(from).is_ok() {
         Some(from)
     } else {
         Some(to)
     }
+}
+
+/// Returns whether the way to `target` leads back to the start of an unfinished attempt.
+///
+/// A request for the minor version of `from` selects its latest patch, which can lie between `from` and `to`. That must
+/// still roll the attempt back, above all a halted one.
+pub fn is_reversed(from: Version, to: Version, target: Version) -> bool {
+    let returns_to_minor = from.minor != to.minor && target.minor == from.minor;
+    returns_to_minor || target.clamp(from.min(to), from.max(to)) == from
 }
 
 fn steps(catalog: Catalog<'_>, from: Version, to: Version) -> Vec<Version> {

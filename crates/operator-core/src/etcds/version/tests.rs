@@ -304,8 +304,8 @@ fn recreated_etcd_keeps_its_minor_version() {
     for (data, recorded_version, gate, expected) in [
         (Some(BASE.minor), None, None, BASE),
         (five, None, None, FIVE),
-        (five, Some(NEXT), None, FIVE),
-        (None, Some(NEXT), None, FIVE),
+        (five, Some(NEXT), None, NEXT),
+        (None, Some(NEXT), None, NEXT),
         (five, None, Some(true), NEXT),
         (five, Some(FIVE), Some(true), FIVE),
         // The engine then rolls the members back.
@@ -437,6 +437,17 @@ fn path_includes_the_attempt_in_progress() {
     assert_eq!(case.requesting(Some(4)).resolve().path, [FIVE, BASE]);
 
     assert_eq!(Case::on(SIX).requesting(Some(6)).resolve().path, []);
+}
+
+#[test]
+fn rollback_of_an_unfinished_upgrade_does_not_finish_it_for_a_later_patch() {
+    let latest = Version::new(3, 5, 37);
+    let case = Case {
+        releases: releases(&[FIVE, latest, SIX]),
+        record: Some(attempt(FIVE, SIX, true)),
+        ..Case::on(SIX)
+    };
+    assert_eq!(case.requesting(Some(5)).resolve().path, [FIVE, latest]);
 }
 
 #[test]

@@ -652,6 +652,15 @@ impl FakeCluster {
         }
     }
 
+    /// A volume records no patch version, so a recreated Etcd may start on any patch of its minor version without a snapshot.
+    pub(super) fn forget_patch_versions(&mut self, etcd: &str) {
+        for (pod, version) in &mut self.data {
+            if pod.starts_with(&format!("{etcd}-")) {
+                version.patch = u16::MAX;
+            }
+        }
+    }
+
     /// Starts a member with the data on its volume.
     pub(super) fn starts(&mut self, pod: &str, version: Version) {
         self.sidecars.restart(pod);

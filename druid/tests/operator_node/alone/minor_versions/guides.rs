@@ -2,13 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use super::{LATER, install_with_versions};
+use super::install_with_versions;
 use crate::operator_node::docs::{Shell, backed_up};
 use crate::operator_node::obstacles::Closed;
 use test_support::docs::blocks;
 use test_support::operator::api_server::ApiServer;
 use test_support::operator::namespace::{Namespace, text};
 use test_support::operator::{OLD, Operator};
+use testbed::etcd::LATEST_PATCHES;
 
 const WRITES_PER_SECOND: u32 = 5;
 /// How long the command may keep waiting after a halt.
@@ -21,7 +22,7 @@ fn one_command_upgrades_to_3_7_and_one_rolls_back_without_losing_a_write() {
         return;
     };
     let _alone = Operator::alone();
-    install_with_versions(&operator, &LATER);
+    install_with_versions(&operator, &LATEST_PATCHES);
     let ns = Namespace::new(operator, "guide-upgrade");
     let writer = backed_up(&ns);
     let shell = Shell::new(&ns);
