@@ -35,6 +35,9 @@ use serde_json::{Value, json};
 
 use super::{Action, Event, Node, Simulation, object_key, rustls_provider, seconds};
 
+/// The latest patch of 3.5 in the image vector, which an Etcd without a version setting starts on.
+const LATEST_3_5: Version = Version::new(3, 5, 34);
+
 /// Runs a case with automatic or with manual reconciliation.
 fn case(approved: bool, steps: impl AsyncFnOnce(&mut Simulation)) {
     rustls_provider();

@@ -5,7 +5,7 @@ use druid_api::upgrade_settings::UPGRADE_ANNOTATION;
 use druid_operator_core::etcds::BASE;
 use serde_json::{Value, json};
 
-use super::{Action, case};
+use super::{Action, LATEST_3_5, case};
 
 const CONDITION: &str = "AllFieldsStored";
 
@@ -70,7 +70,7 @@ fn a_new_etcd_does_not_start_without_a_pruned_field_of_its_manifest() {
             it.wait(10).await;
             assert_eq!(
                 (it.versions("c"), it.condition("c", CONDITION)),
-                (vec![BASE], Value::Null)
+                (vec![LATEST_3_5], Value::Null)
             );
         });
     }

@@ -2,13 +2,9 @@
 
 use druid_api::names;
 use druid_operator_core::etcds::{BASE, NEXT};
-use druid_upgrade::etcd::version::Version;
 use serde_json::{Value, json};
 
-use super::{Action, Node, Simulation, case};
-
-/// The latest patch of 3.5 in the simulation's image vector.
-const LATEST_PATCH: Version = Version::new(3, 5, 34);
+use super::{Action, LATEST_3_5, Node, Simulation, case};
 
 impl Simulation {
     /// Recreates `a` without a version setting.
@@ -45,7 +41,7 @@ fn the_minor_version_of_the_data_is_kept_despite_a_crash_after_any_write() {
             it.recreate(|_| {}).await;
             it.perform(Action::Die(writes));
             it.wait(10).await;
-            assert_eq!(it.versions("a"), [LATEST_PATCH; 3], "{writes}");
+            assert_eq!(it.versions("a"), [LATEST_3_5; 3], "{writes}");
         }
         assert_eq!(it.cluster().server.all("jobs").count(), 0);
     });
@@ -147,7 +143,7 @@ fn an_untagged_image_of_another_version_is_refused() {
         it.assert_refused("contains etcd 3.4").await;
         it.edit(0, |it| it["spec"]["etcd"]["image"] = Value::Null);
         it.wait(10).await;
-        assert_eq!(it.versions("a"), [LATEST_PATCH; 3]);
+        assert_eq!(it.versions("a"), [LATEST_3_5; 3]);
     });
 }
 

@@ -48,7 +48,7 @@ fn version_without_an_image_is_refused_until_the_request_is_withdrawn() {
             let running = if has_upgraded { 5 } else { 4 };
             it.perform(Action::Series(0, running));
             it.wait(60).await;
-            let status = it.upgrade_status("a");
+            let mut status = it.upgrade_status("a");
             let condition = it.upgrade_complete("a");
             let members = it.members("a");
 
@@ -62,6 +62,8 @@ fn version_without_an_image_is_refused_until_the_request_is_withdrawn() {
             it.restart();
             it.perform(Action::Series(0, running));
             it.wait(5).await;
+            // The withdrawn request is now the last upgrade, so that a repeated rollback changes nothing.
+            status["history"]["upgradedFrom"] = status["targetVersion"].clone();
             assert_eq!(it.upgrade_status("a"), status);
             assert_eq!(it.upgrade_complete("a"), condition);
             assert_eq!(it.members("a"), members);
