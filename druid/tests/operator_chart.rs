@@ -113,6 +113,20 @@ fn of_the_operator(cluster: &Cluster) -> Vec<String> {
     found
 }
 
+fn config_file(cluster: &Cluster) -> String {
+    let map = cluster.get(NAMESPACE, "configmap", "druid-config");
+    map["data"]["config.yaml"].as_str().unwrap().to_owned()
+}
+
+fn select_minor_version(cluster: &Cluster) {
+    helm(
+        cluster,
+        &example("guides/fleet.md", "etcdVersion=3.5", &CHART),
+    );
+    let config: Value = serde_saphyr::from_str(&config_file(cluster)).unwrap();
+    assert_eq!(config["controllers"]["etcd"]["etcdVersion"], "3.5");
+}
+
 #[test]
 fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
     let Some(cluster) = Cluster::node() else {
@@ -153,10 +167,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
     assert_eq!(generation(), before);
 
     // The secure defaults are not applied to an installation that predates them.
-    let file = || {
-        let map = cluster.get(NAMESPACE, "configmap", "druid-config");
-        map["data"]["config.yaml"].as_str().unwrap().to_owned()
-    };
+    let file = || config_file(&cluster);
     let safe = ["localStores", "sidecars"];
     remove_settings(&cluster, &file(), &safe);
 
@@ -175,13 +186,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
         operator.metrics().filter(|text| text.contains(gate))
     });
 
-    helm(
-        &cluster,
-        &example("guides/fleet.md", "etcdVersion=3.5", &CHART),
-    );
-    let config: Value = serde_saphyr::from_str(&file()).unwrap();
-    assert_eq!(config["controllers"]["etcd"]["etcdVersion"], "3.5");
-
+    select_minor_version(&cluster);
     options_are_taken(&cluster);
     helm(
         &cluster,
