@@ -14,6 +14,7 @@ use clap::{ArgGroup, Subcommand, ValueEnum};
 use druid_backup_core::timeline::TimelineSelector;
 use druid_etcd::Endpoint;
 use druid_etcd::members::ConnectionArgs;
+use druid_upgrade::etcd::version_selector::VersionSelector;
 use druid_util::duration::{DurationError, GoDuration};
 use jiff::Timestamp;
 
@@ -23,7 +24,6 @@ pub(super) use self::recreate::RecreateArgs;
 pub(super) use self::version_change::VersionChangeArgs;
 use self::version_change::{RollbackArgs, StartArgs};
 use super::connect::Connection;
-use crate::logic::version_change::VersionRequest;
 use crate::logic::{Filter, Name, TargetArgs};
 
 /// The value name of Etcd arguments.
@@ -80,7 +80,7 @@ Exit codes: 0 no blockers; 1 a blocker was found, or a check could not run.")]
         etcd: EtcdArg,
         /// Also check the path to this version, such as 3.6, and print it.
         #[arg(long, value_name = "VERSION")]
-        to: Option<VersionRequest>,
+        to: Option<VersionSelector>,
         /// Output format.
         #[arg(long, short, value_enum, default_value_t)]
         output: Format,

@@ -2,17 +2,18 @@
 
 use std::process::ExitCode;
 
+use druid_upgrade::etcd::version_selector::VersionSelector;
+
 use super::args::{EtcdArg, Format};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{colours, show};
-use crate::logic::version_change::VersionRequest;
 use crate::logic::{PreflightInputs, judge};
 
 pub(super) async fn run(
     cluster: &Cluster,
     etcd: &EtcdArg,
-    to: Option<VersionRequest>,
+    to: Option<VersionSelector>,
     output: Format,
 ) -> Result<ExitCode, KubectlError> {
     let (cluster, name) = cluster.for_etcd(&etcd.name);

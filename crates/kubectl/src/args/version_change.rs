@@ -1,9 +1,9 @@
 //! The arguments of `kubectl druid upgrade start` and `rollback`.
 
+use druid_upgrade::etcd::version_selector::VersionSelector;
 use druid_util::duration::GoDuration;
 
 use super::{EtcdArg, Format};
-use crate::logic::version_change::VersionRequest;
 
 /// Upgrade an Etcd to a later etcd version.
 ///
@@ -20,7 +20,7 @@ Examples:
 pub(crate) struct StartArgs {
     /// The minor version, such as 3.6. A patch version is accepted only if it is the latest that the operator has.
     #[arg(long, value_name = "VERSION")]
-    pub(crate) to: VersionRequest,
+    pub(crate) to: VersionSelector,
     #[command(flatten)]
     pub(crate) change: VersionChangeArgs,
 }
@@ -41,7 +41,7 @@ pub(crate) struct RollbackArgs {
     /// The minor version, such as 3.5. Default: the minor version before the last upgrade attempt, which is 3.6 after an
     /// upgrade from 3.4 to 3.7.
     #[arg(long, value_name = "VERSION")]
-    pub(crate) to: Option<VersionRequest>,
+    pub(crate) to: Option<VersionSelector>,
     #[command(flatten)]
     pub(crate) change: VersionChangeArgs,
 }

@@ -11,6 +11,7 @@ use druid_operator_core::rollout::is_image_missing;
 use druid_operator_core::status::Lookup;
 use druid_operator_core::upgrade_summary::StatusPhase;
 use druid_upgrade::etcd::version::Version;
+use druid_upgrade::etcd::version_selector::VersionSelector;
 use druid_upgrade::problem::Diagnostic as _;
 use druid_util::lines::Lines;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -22,9 +23,7 @@ use self::members::Member;
 use super::colour::Colours;
 use super::etcd_object::{EtcdObject, annotation, is_acknowledged, is_paused};
 use super::table::{Cell, lines};
-use super::version_change::{
-    VersionRefusal, VersionRequest, Versions, describe_path, missing_image,
-};
+use super::version_change::{VersionRefusal, Versions, describe_path, missing_image};
 
 #[derive(Clone, Debug)]
 pub struct PreflightInputs {
@@ -33,7 +32,7 @@ pub struct PreflightInputs {
     /// `Missing` is treated as an empty list.
     pub pods: Lookup<Vec<Pod>>,
     /// The version that the user plans to request.
-    pub to: Option<VersionRequest>,
+    pub to: Option<VersionSelector>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -111,7 +110,7 @@ impl PreflightReport {
     }
 
     /// Checks for a deletion, a suspension, an opt-out and a pause. A requested version takes precedence over an opt-out.
-    fn check_requests(&mut self, etcd: &Etcd, to: Option<VersionRequest>) {
+    fn check_requests(&mut self, etcd: &Etcd, to: Option<VersionSelector>) {
         let upgrade = upgrade_settings(etcd);
         let found = [
             (
@@ -139,7 +138,7 @@ impl PreflightReport {
     }
 
     /// Checks the version in the spec, and the path to the version that the user plans to request.
-    fn check_versions(&mut self, etcd: &Etcd, to: Option<VersionRequest>) {
+    fn check_versions(&mut self, etcd: &Etcd, to: Option<VersionSelector>) {
         let mut refusals = Vec::from_iter(missing_image(etcd));
         match to.map(|request| path_to(etcd, request)) {
             Some(Ok(path)) => self.path = Some(path),
@@ -282,7 +281,7 @@ impl PreflightReport {
     }
 }
 
-fn path_to(etcd: &Etcd, request: VersionRequest) -> Result<Vec<Version>, VersionRefusal> {
+fn path_to(etcd: &Etcd, request: VersionSelector) -> Result<Vec<Version>, VersionRefusal> {
     let versions = Versions::from_etcd(etcd)?;
     versions.path_to(versions.select(request)?)
 }

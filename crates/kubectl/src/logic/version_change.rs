@@ -10,20 +10,19 @@
 //! that origin already requested, whether the operator has not seen the first run yet, is rolling back, or has finished.
 
 mod refusal;
-mod request;
 mod versions;
 mod wait;
 
 use druid_api::upgrade_settings::upgrade_settings;
 use druid_api::{Etcd, Upgrade, names};
 use druid_upgrade::etcd::version::{Minor, Version};
+use druid_upgrade::etcd::version_selector::VersionSelector;
 use druid_util::lines::Lines;
 use kube_core::ResourceExt as _;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 pub use self::refusal::VersionRefusal;
-pub use self::request::{InvalidVersion, VersionRequest};
 use self::versions::requested_minor;
 pub(super) use self::versions::{Versions, missing_image};
 pub use self::wait::{VersionProgress, VersionWait};
@@ -57,9 +56,9 @@ const DEPLOYMENT_TOOLS: [(&str, &[&str]); 3] = [
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VersionCommand {
-    Start(VersionRequest),
+    Start(VersionSelector),
     /// Without a version, returns to the minor version before the last upgrade attempt.
-    Rollback(Option<VersionRequest>),
+    Rollback(Option<VersionSelector>),
 }
 
 /// The planned result of a [`VersionCommand`].
@@ -89,7 +88,7 @@ impl VersionCommand {
             Self::Rollback(None) => undo_last_upgrade(&versions)?,
         };
         let target_version = match version {
-            Some(minor) => versions.select(VersionRequest::Minor(minor))?,
+            Some(minor) => versions.select(VersionSelector::Minor(minor))?,
             None => versions.target,
         };
 
@@ -114,7 +113,7 @@ impl VersionCommand {
     }
 }
 
-fn upgrade_to(versions: &Versions, request: VersionRequest) -> Result<Minor, VersionRefusal> {
+fn upgrade_to(versions: &Versions, request: VersionSelector) -> Result<Minor, VersionRefusal> {
     let selected = versions.select(request)?;
     let running = versions.highest_running();
     if selected < running {
@@ -123,9 +122,9 @@ fn upgrade_to(versions: &Versions, request: VersionRequest) -> Result<Minor, Ver
     Ok(selected.minor)
 }
 
-fn roll_back_to(versions: &Versions, request: VersionRequest) -> Result<Minor, VersionRefusal> {
+fn roll_back_to(versions: &Versions, request: VersionSelector) -> Result<Minor, VersionRefusal> {
     let running = versions.lowest_running();
-    if let VersionRequest::Patch(patch) = request
+    if let VersionSelector::Patch(patch) = request
         && patch.minor == running.minor
         && patch < running
     {

@@ -6,9 +6,9 @@ use druid_operator_core::etcds::version::is_reversed;
 use druid_operator_core::rollout::UnfinishedChange;
 use druid_operator_core::status::reported_versions;
 use druid_upgrade::etcd::version::{Minor, Version, step, upgrade_path};
+use druid_upgrade::etcd::version_selector::VersionSelector;
 
 use super::refusal::VersionRefusal;
-use super::request::VersionRequest;
 use crate::logic::etcd_object::upgrade_status;
 
 #[derive(Clone, Debug)]
@@ -104,7 +104,7 @@ impl Versions {
     /// Returns the version that the field would select.
     pub(in crate::logic) fn select(
         &self,
-        request: VersionRequest,
+        request: VersionSelector,
     ) -> Result<Version, VersionRefusal> {
         let mut selected = latest_patch(&self.available, request.minor())?;
 
@@ -114,13 +114,13 @@ impl Versions {
         }
 
         match request {
-            VersionRequest::Patch(requested) if requested != selected => {
+            VersionSelector::Patch(requested) if requested != selected => {
                 Err(VersionRefusal::PatchNotSelected {
                     requested,
                     selected,
                 })
             }
-            VersionRequest::Patch(_) | VersionRequest::Minor(_) => Ok(selected),
+            VersionSelector::Patch(_) | VersionSelector::Minor(_) => Ok(selected),
         }
     }
 
