@@ -18,6 +18,7 @@ mod hibernation;
 pub mod image_check;
 pub mod in_place;
 pub mod join;
+mod outlook;
 mod pace;
 mod pinned_images;
 mod pod_facts;
@@ -49,6 +50,7 @@ pub use connection::{ClientTls, Connection, SidecarConnection, connection, sidec
 pub use effective_spec::{EffectiveSpec, effective_spec};
 pub use failing_sidecars::{MemberEvidence, may_vote, protect_voters};
 pub use hibernation::registered_members;
+pub use outlook::Outlook;
 pub use pace::{Pace, StatusWrite};
 pub use pinned_images::PinnedImages;
 pub use predecessor::Predecessor;

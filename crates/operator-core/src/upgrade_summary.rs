@@ -5,7 +5,6 @@
 
 mod event;
 mod line;
-mod outlook;
 mod parts;
 mod phase;
 mod steady;
@@ -21,7 +20,6 @@ use jiff::Timestamp;
 
 pub use self::event::Event;
 use self::line::{Line, next_change_at};
-pub use self::outlook::Outlook;
 use self::parts::{members, snapshot, stored};
 pub use self::phase::StatusPhase;
 

@@ -3,7 +3,7 @@
 use druid_api::{EtcdStatus, UpgradeStatus};
 use druid_common::clock::now;
 use druid_etcd_format::Revision;
-use druid_operator_core::etcds::StatusWrite;
+use druid_operator_core::etcds::{Outlook, StatusWrite};
 use druid_operator_core::maintenance::Reports;
 use druid_operator_core::rollout::record_history;
 use druid_operator_core::spec_approval::record_applied_spec;
@@ -12,7 +12,7 @@ use druid_operator_core::status::operation::{Operation, OperationKind, mark_upda
 use druid_operator_core::status::{
     StatusInputs, auth, next_change, restore_bump, start_warning, status,
 };
-use druid_operator_core::upgrade_summary::{Outlook, StatusPhase};
+use druid_operator_core::upgrade_summary::StatusPhase;
 use druid_util::certificate;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;

@@ -9,9 +9,9 @@ use druid_upgrade::etcd::version::Version;
 use druid_upgrade::problem::Diagnostic as _;
 use jiff::Timestamp;
 
-use super::phase::StatusPhase;
-use crate::etcds::version::Versions;
+use super::version::Versions;
 use crate::render::SpecError;
+use crate::upgrade_summary::StatusPhase;
 
 /// The reason of `UpgradeComplete` while a version change has not started.
 const PENDING: &str = "Pending";
