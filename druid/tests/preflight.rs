@@ -512,7 +512,7 @@ fn usage_errors_contain_a_remedy() {
     let cases: &[(&[&str], &str)] = &[
         (&["--to", UP], "--endpoints"),
         (&["--endpoints", url], "--to"),
-        (&["--endpoints", url, "--to", "3.5"], "MAJOR.MINOR.PATCH"),
+        (&["--endpoints", url, "--to", "3"], "such as 3.6"),
         (
             &["--endpoints", "ftp://127.0.0.1:1", "--to", UP],
             "https://10.0.0.1:2379",

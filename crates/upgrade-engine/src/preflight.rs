@@ -59,7 +59,7 @@ pub struct Args {
     /// Comma-separated client URLs or unix sockets of all members. Default: `ETCDCTL_ENDPOINTS`
     #[arg(long, value_parser = Endpoint::url_or_socket, value_delimiter = ',', value_name = "URL")]
     endpoints: Vec<Endpoint>,
-    /// Target etcd version, such as 3.6 or 3.6.18. A minor version selects the latest patch that druid knows
+    /// Target etcd version, such as 3.6 or 3.6.18. A minor version selects its latest known patch
     #[arg(long, value_name = "VERSION")]
     to: VersionSelector,
     #[command(flatten)]

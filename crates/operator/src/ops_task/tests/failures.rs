@@ -86,7 +86,7 @@ async fn status_500_is_final_and_status_405_is_retried() {
     let status = fixture.state("no", "Failed").await;
     assert_eq!(codes(&status), ["ERR_CREATE_SNAPSHOT"]);
     let text = status["lastErrors"][0]["description"].as_str().unwrap();
-    assert!(text.contains("status code: 500 (no space left)"), "{text}");
+    assert!(text.contains("no space left (status 500)"), "{text}");
     assert_eq!(no.asked(), ["POST /snapshot/full"]);
 
     let status = fixture.state("leaderless", "Succeeded").await;
