@@ -74,8 +74,8 @@ fn halt_on_read_only_store(ns: &Namespace, shell: &Shell) -> String {
     assert!(output.contains("error: SnapshotFailed: "), "{output}");
     assert!(ns.restarts_since(since).is_empty());
 
-    // The error is "Permission denied", and the page can wrap it after any word.
+    // The page can wrap the error after any word, so this counts one that occurs once in it.
     let status = shell.output("kubectl druid status main");
-    assert_eq!(status.matches("denied").count(), 1, "{status}");
+    assert_eq!(status.matches("Permission").count(), 1, "{status}");
     output
 }
