@@ -1,6 +1,6 @@
 //! Merge patches for the commands that change an Etcd, such as `upgrade pause`.
 
-use druid_api::upgrade_settings::{UPGRADE_ANNOTATION, upgrade_annotation_error};
+use druid_api::upgrade_settings::{UPGRADE_ANNOTATION, upgrade_annotation_error, upgrade_settings};
 use druid_api::{Etcd, Upgrade, names};
 use druid_operator_core::upgrade_summary::StatusPhase;
 use serde::Serialize;
@@ -245,7 +245,12 @@ fn resume(etcd: &Etcd) -> Result<PlannedChange, InvalidChange> {
         patch["spec"] = json!({ "upgrade": { "paused": false } });
     }
     if patch.is_null() {
-        return Ok(PlannedChange::Already("is not paused".to_owned()));
+        let state = if upgrade_settings(etcd).hold_last == Some(true) {
+            "is not paused, but holdLast keeps its last member on the old version until you remove that setting"
+        } else {
+            "is not paused"
+        };
+        return Ok(PlannedChange::Already(state.to_owned()));
     }
     let says = "is resumed".to_owned();
     Ok(PlannedChange::Write { patch, says })

@@ -137,16 +137,17 @@ impl PreflightReport {
         self.blockers.extend(found.map(|(_, blockers)| blockers));
     }
 
-    /// Checks the version in the spec, and the path to the version that the user plans to request.
+    /// Checks the path to the version that the user plans to request, which would replace the version in the spec.
     fn check_versions(&mut self, etcd: &Etcd, to: Option<VersionSelector>) {
-        let mut refusals = Vec::from_iter(missing_image(etcd));
-        match to.map(|request| path_to(etcd, request)) {
-            Some(Ok(path)) => self.path = Some(path),
-            Some(Err(refusal)) if !refusals.contains(&refusal) => refusals.push(refusal),
-            Some(Err(_)) | None => {}
-        }
-        self.blockers
-            .extend(refusals.into_iter().map(UpgradeBlocker::Version));
+        let refusal = match to.map(|request| path_to(etcd, request)) {
+            Some(Ok(path)) => {
+                self.path = Some(path);
+                None
+            }
+            Some(Err(refusal)) => Some(refusal),
+            None => missing_image(etcd),
+        };
+        self.blockers.extend(refusal.map(UpgradeBlocker::Version));
     }
 
     fn check_spec(&mut self, etcd: &Etcd) {
@@ -163,7 +164,7 @@ impl PreflightReport {
         let text = |it: &Option<String>| it.clone().unwrap_or_default();
         let (reason, message) = (text(&upgrade.reason), text(&upgrade.message));
         let blockers = match StatusPhase::read(&word) {
-            // `check_versions` has reported this refusal.
+            // `check_versions` has reported this refusal, unless `--to` replaces the request.
             Some(StatusPhase::Refused)
                 if is_image_missing(upgrade) && missing_image(etcd).is_some() =>
             {

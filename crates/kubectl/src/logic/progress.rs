@@ -35,6 +35,9 @@ pub struct Progress {
     /// The versions that the members still have to reach.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub path: Vec<String>,
+    /// The version of the upgrade that the attempt has cancelled without a restart.
+    #[serde(skip)]
+    pub withdrawn_version: Option<String>,
     /// Set if the requested version has no image, and `message` is about something else.
     #[serde(skip)]
     pub missing_image: Option<VersionRefusal>,
@@ -163,9 +166,14 @@ impl Progress {
             longest_write_gap_milliseconds: _,
         } = upgrade.clone();
         let members = members.unwrap_or_default();
+        let has_restarted_member = record.as_ref().is_none_or(|it| it.touched);
         let attempt = record.map(|it| it.attempt);
         let shown = phase.as_deref().and_then(StatusPhase::read);
+        let is_finished_rollback =
+            shown == Some(StatusPhase::Succeeded) && direction.as_deref() == Some("Rollback");
+        let is_withdrawal = is_finished_rollback && !has_restarted_member;
         Self {
+            withdrawn_version: if is_withdrawal { from.clone() } else { None },
             halted: shown.is_some_and(StatusPhase::is_halted),
             acknowledged: attempt.is_some_and(|it| is_acknowledged(etcd, it)),
             latest_spec: LatestSpec::from_etcd(etcd),
@@ -196,6 +204,9 @@ impl Progress {
     pub(crate) fn operation(&self) -> String {
         let text = |it: &Option<String>| it.clone().unwrap_or_else(|| "?".to_owned());
         let (from, to) = (text(&self.from), text(&self.to));
+        if let Some(withdrawn) = &self.withdrawn_version {
+            return format!("withdrawn upgrade {to} -> {withdrawn}");
+        }
         match self.direction.as_deref() {
             None => "-".to_owned(),
             Some("Roll") => format!("restart on {to}"),

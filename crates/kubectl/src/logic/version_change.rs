@@ -231,7 +231,7 @@ impl VersionChange {
         let is_repeated_rollback = self.command == VersionCommand::Rollback(None)
             && self.outcome == ChangeResult::Unchanged;
         if is_repeated_rollback {
-            text.add("The last upgrade needs no further rollback. To go to an earlier version, pass --to.");
+            text.add("The last upgrade request is already rolled back or withdrawn. To go to an earlier version, pass --to.");
         }
         text
     }
@@ -243,8 +243,14 @@ impl VersionChange {
 
         let mut text = Lines::default();
         text.add(format_args!("error: {stop}"));
+        // Without a command for the remedy, the only command that follows is the wait.
+        let then_wait = if remedy.command.is_some() {
+            ""
+        } else {
+            ". Then wait again"
+        };
         text.add(format_args!(
-            "Etcd {} has not reached etcd {}. To continue, {}:",
+            "Etcd {} has not reached etcd {}. To continue, {}{then_wait}:",
             qualified_name(&key),
             self.target_version,
             remedy.instruction

@@ -327,7 +327,7 @@ fn the_wait_shows_each_step_and_ends_only_at_the_final_target() {
 
     let unseen = before.field("3.7");
     assert_waits(wait, &unseen, 0, "to accept the target 3.7.5");
-    assert_waits(wait, &unseen, 10, "reconciliation trigger main -n shoot");
+    assert_waits(wait, &unseen, 10, "check that it is running");
 
     let between = second_step("").attempt("3.4.34", "3.5.37", "Succeeded");
     assert_waits(wait, &between, 20, "step 2 of 3 to 3.7.5: 3.6.18, waiting");
@@ -431,6 +431,38 @@ fn a_pause_a_hold_a_suspension_and_a_hibernation_end_the_wait() {
     }
 }
 
+/// The status from before the upgrade was requested already has the target of its withdrawal.
+#[test]
+fn a_withdrawal_ends_only_once_the_operator_has_seen_it() {
+    let change = on("3.5.37").field("3.6").plan(ROLLBACK);
+    let wait = &mut VersionWait::new(&change);
+    let unseen = on("3.5.37")
+        .field("3.5")
+        .with(&json!({ "metadata": { "generation": 3 } }));
+    assert_waits(wait, &unseen, 0, "to accept");
+
+    let seen = json!({ "status": { "observedGeneration": 3 } });
+    assert_eq!(
+        observe(wait, &unseen.clone().with(&seen), 1),
+        done("3.5.37")
+    );
+
+    // With manual reconciliation, or while it is suspended, the generation is never observed.
+    assert_eq!(observe(wait, &unseen, 60), done("3.5.37"));
+    let suspended = unseen.annotated("druid.gardener.cloud/suspend-etcd-spec-reconcile", "");
+    assert_eq!(observe(wait, &suspended, 0), done("3.5.37"));
+}
+
+#[test]
+fn only_a_change_of_the_patch_version_suggests_an_approval() {
+    for (to, suggests) in [("3.5", true), ("3.6", false)] {
+        let change = on("3.5.27").plan(start(to));
+        let progress = observe(&mut VersionWait::new(&change), &on("3.5.27").field(to), 60);
+        let text = format!("{progress:?}");
+        assert_eq!(text.contains("reconciliation trigger"), suggests, "{text}");
+    }
+}
+
 #[test]
 fn the_wait_fails_if_the_request_is_changed() {
     let change = on("3.4.34").plan(start("3.7"));
@@ -461,6 +493,9 @@ fn preflight_checks_the_requested_version() {
     );
     assert!(!report.contains("OptedOut"), "{report}");
 
+    let replaced = preflight(on("3.5.37").without_image(), Some("3.6"));
+    assert!(!replaced.contains("NoImage"), "{replaced}");
+
     for (etcd, to) in [
         (on("3.7.5"), Some("3.8")),
         (on("3.7.5").field("3.8"), None),
@@ -474,6 +509,21 @@ fn preflight_checks_the_requested_version() {
             "{report}"
         );
         assert!(report.contains("\nNoImage: "), "{report}");
+    }
+}
+
+#[test]
+fn upgrade_status_shows_no_rollback_from_a_version_that_never_ran() {
+    let withdrawn = on("3.5.37")
+        .attempt("3.6.18", "3.5.37", "Succeeded")
+        .status(&json!({ "direction": "Rollback" }));
+    for (etcd, expected) in [
+        (withdrawn.clone(), "withdrawn upgrade 3.5.37 -> 3.6.18"),
+        (withdrawn.touched(), "rollback 3.6.18 -> 3.5.37"),
+    ] {
+        let progress = Progress::all(&[EtcdObject::from(etcd.0)]);
+        let text = bars(&progress, Timestamp::UNIX_EPOCH, Colours::Off).to_string();
+        assert!(text.contains(expected), "{text}");
     }
 }
 

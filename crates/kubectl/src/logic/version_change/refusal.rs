@@ -1,7 +1,7 @@
 //! Why the plugin does not request a version.
 
 use druid_api::upgrade_settings::UPGRADE_ANNOTATION;
-use druid_upgrade::etcd::version::{Minor, StepRefusal, Version};
+use druid_upgrade::etcd::version::{MINORS, Minor, StepRefusal, Version};
 use druid_upgrade::problem::Diagnostic;
 use thiserror::Error;
 
@@ -87,6 +87,10 @@ impl Diagnostic for VersionRefusal {
                 "wait until the Etcd has started; if it has, upgrade the operator to the version of this plugin"
                     .to_owned()
             }
+            Self::NoImage { minor, available } if !MINORS.contains(minor) => format!(
+                "request one of {}; druid does not support etcd {minor}",
+                version_list(available)
+            ),
             Self::NoImage { minor, available } => format!(
                 "request one of {}, or add an image named etcd-wrapper-{minor}.PATCH to the image vector",
                 version_list(available)
@@ -95,7 +99,7 @@ impl Diagnostic for VersionRefusal {
                 requested,
                 selected,
             } => format!(
-                "pass --to {}, or set spec.etcd.image to an image of etcd {requested}",
+                "pass --to {}; for exactly {requested}, set spec.etcd.image, which changes at most one minor version at a time",
                 selected.minor
             ),
             Self::EarlierVersion { selected, .. } => {

@@ -8,22 +8,29 @@
 //!
 //! A status therefore counts only once it has the requested `targetVersion`. Its attempt counts only if it is the next step
 //! of `path`, because the operator can report the new target before it has replaced the attempt.
+//!
+//! A withdrawal is the exception. The status from before the withdrawn request has its target too, so it also waits for
+//! `observedGeneration`, as long as that can be expected to change.
 
 use std::time::Duration;
 
-use druid_api::{Etcd, UpgradeStatus};
+use druid_api::{Etcd, UpgradeStatus, names};
 use druid_operator_core::rollout::{UnfinishedChange, is_image_missing};
 use druid_operator_core::upgrade_summary::StatusPhase;
 use druid_upgrade::etcd::version::Version;
 
 use super::versions::{Versions, missing_image, parse_all};
 use super::{VersionChange, VersionRefusal};
-use crate::logic::etcd_object::{is_halted, updated_members, upgrade_phase, upgrade_status};
+use crate::logic::etcd_object::{
+    annotation, is_halted, updated_members, upgrade_phase, upgrade_status,
+};
 use crate::logic::stop::{Stop, StopTimer, operator_activity};
 use crate::logic::target::command;
 
 /// A running operator accepts a request within this time, unless the request needs an approval.
 const ACCEPTANCE_TIME: Duration = Duration::from_secs(10);
+/// With automatic reconciliation, even a busy operator observes a generation within this time.
+const OBSERVATION_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VersionProgress {
@@ -70,7 +77,11 @@ impl<'a> VersionWait<'a> {
             return Err(refusal);
         }
 
-        let accepted = self.accepted(etcd, versions.target);
+        let accepted = if self.may_be_unseen_withdrawal(etcd, elapsed) {
+            None
+        } else {
+            self.accepted(etcd, versions.target)
+        };
         if let Some(accepted) = &accepted
             && accepted.is_done(etcd)
         {
@@ -85,6 +96,16 @@ impl<'a> VersionWait<'a> {
             (None, Some(accepted)) => VersionProgress::Waiting(self.describe(etcd, &accepted)),
             (None, None) => VersionProgress::Waiting(self.describe_unaccepted(elapsed)),
         })
+    }
+
+    fn needs_restarts(&self) -> bool {
+        self.change.path.len() > 1
+    }
+
+    fn may_be_unseen_withdrawal(&self, etcd: &Etcd, elapsed: Duration) -> bool {
+        let is_suspended = annotation(etcd, names::SUSPEND_RECONCILE).is_some();
+        let may_be_observed = !is_suspended && elapsed < OBSERVATION_TIME;
+        !self.needs_restarts() && !etcd.is_spec_observed() && may_be_observed
     }
 
     /// The image vector can get a later patch version during the wait. The requested version has an image, so a refusal
@@ -104,9 +125,12 @@ impl<'a> VersionWait<'a> {
     }
 
     fn find_stop(&self, etcd: &Etcd, accepted: Option<&Accepted<'_>>) -> Option<Stop> {
-        let needs_restarts = self.change.path.len() > 1;
-        if is_hibernated(etcd) && needs_restarts {
+        if is_hibernated(etcd) && self.needs_restarts() {
             return Some(Stop::Hibernated);
+        }
+        // A withdrawal is accepted also while reconciliation is suspended, and ends the error about the withdrawn request.
+        if accepted.is_none() && !self.needs_restarts() {
+            return None;
         }
 
         let is_attempt_current = accepted.is_some_and(Accepted::is_attempt_current);
@@ -121,9 +145,15 @@ impl<'a> VersionWait<'a> {
         if elapsed < ACCEPTANCE_TIME {
             return format!("waiting for the operator to accept the target {target}");
         }
+        let unaccepted =
+            format!("the operator has not accepted the target {target}; check that it is running");
+        let changes_only_patch =
+            matches!(self.change.path[..], [from, to] if from.minor == to.minor);
+        if !changes_only_patch {
+            return unaccepted;
+        }
         format!(
-            "the operator has not accepted the target {target}; check that it is running. A patch version that has \
-             replaced the running one in the image vector can need an approval: {}",
+            "{unaccepted}. A patch version that has replaced the running one in the image vector can need an approval: {}",
             command("reconciliation trigger", &self.change.key())
         )
     }
