@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use super::etcd_object::{annotation, is_acknowledged, is_halted, is_paused, key};
+use super::etcd_object::{annotation, is_acknowledged, is_halted, is_paused, is_suspended, key};
 use super::target::{Key, command, qualified_name};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,7 +184,7 @@ fn trigger(etcd: &Etcd) -> Result<PlannedChange, InvalidChange> {
     if etcd.metadata.deletion_timestamp.is_some() {
         return Err(InvalidChange::Deleting);
     }
-    if annotation(etcd, names::SUSPEND_RECONCILE).is_some() {
+    if is_suspended(etcd) {
         return Err(InvalidChange::Suspended);
     }
     if annotation(etcd, names::OPERATION) == Some(names::OPERATION_RECONCILE) {

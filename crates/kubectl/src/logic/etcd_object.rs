@@ -122,3 +122,11 @@ pub(crate) fn key(etcd: &Etcd) -> Key {
 pub(crate) fn is_paused(etcd: &Etcd) -> bool {
     upgrade_settings(etcd).paused == Some(true)
 }
+
+pub(crate) fn is_suspended(etcd: &Etcd) -> bool {
+    annotation(etcd, names::SUSPEND_RECONCILE).is_some()
+}
+
+pub(crate) fn is_hibernated(etcd: &Etcd) -> bool {
+    etcd.spec.replicas.0 == 0
+}

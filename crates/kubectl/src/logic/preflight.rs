@@ -21,9 +21,9 @@ use serde::Serialize;
 pub use self::blocker::UpgradeBlocker;
 use self::members::Member;
 use super::colour::Colours;
-use super::etcd_object::{EtcdObject, annotation, is_acknowledged, is_paused};
+use super::etcd_object::{EtcdObject, is_acknowledged, is_paused, is_suspended};
 use super::table::{Cell, lines};
-use super::version_change::{VersionRefusal, Versions, describe_path, missing_image};
+use super::version_change::{ReportedVersions, VersionRefusal, describe_path, missing_image};
 
 #[derive(Clone, Debug)]
 pub struct PreflightInputs {
@@ -117,10 +117,7 @@ impl PreflightReport {
                 etcd.metadata.deletion_timestamp.is_some(),
                 UpgradeBlocker::Deleting,
             ),
-            (
-                annotation(etcd, names::SUSPEND_RECONCILE).is_some(),
-                UpgradeBlocker::Suspended,
-            ),
+            (is_suspended(etcd), UpgradeBlocker::Suspended),
             (
                 upgrade.enabled == Some(false) && upgrade.version.is_none() && to.is_none(),
                 UpgradeBlocker::OptedOut,
@@ -283,7 +280,7 @@ impl PreflightReport {
 }
 
 fn path_to(etcd: &Etcd, request: VersionSelector) -> Result<Vec<Version>, VersionRefusal> {
-    let versions = Versions::from_etcd(etcd)?;
+    let versions = ReportedVersions::from_etcd(etcd)?;
     versions.path_to(versions.select(request)?)
 }
 

@@ -13,7 +13,9 @@ use serde::Serialize;
 
 use super::age::age_of;
 use super::colour::{Colours, Tone};
-use super::etcd_object::{EtcdObject, is_acknowledged, is_paused, updated_members, upgrade_status};
+use super::etcd_object::{
+    EtcdObject, is_acknowledged, is_hibernated, is_paused, updated_members, upgrade_status,
+};
 use super::table::{Cell, lines};
 use super::version_change::{VersionRefusal, missing_image};
 
@@ -77,11 +79,15 @@ pub enum LatestSpec {
     Applied,
     /// For example, the change awaits approval, or the operator is still checking the images.
     Pending,
+    /// No member runs, so no version changes.
+    Hibernated,
 }
 
 impl LatestSpec {
     fn from_etcd(etcd: &Etcd) -> Self {
-        if etcd.is_spec_observed() {
+        if is_hibernated(etcd) {
+            Self::Hibernated
+        } else if etcd.is_spec_observed() {
             Self::Applied
         } else {
             Self::Pending
@@ -110,6 +116,7 @@ impl Progress {
         let unattempted = Self {
             paused: is_paused(etcd),
             missing_image: missing_image(etcd),
+            latest_spec: LatestSpec::from_etcd(etcd),
             ..bare
         };
         let Some(upgrade) = upgrade_status(etcd) else {
@@ -162,11 +169,14 @@ impl Progress {
             revisions: _,
             pending_version: _,
             awaited_waves: _,
-            history: _,
+            history,
             longest_write_gap_milliseconds: _,
         } = upgrade.clone();
         let members = members.unwrap_or_default();
-        let has_restarted_member = record.as_ref().is_none_or(|it| it.touched);
+        // An earlier attempt of the rollback may have restarted all members.
+        let rolled_back_from = history.and_then(|history| history.rolled_back_from);
+        let has_restarted_member =
+            record.as_ref().is_none_or(|it| it.touched) || rolled_back_from == from;
         let attempt = record.map(|it| it.attempt);
         let shown = phase.as_deref().and_then(StatusPhase::read);
         let is_finished_rollback =
@@ -176,7 +186,6 @@ impl Progress {
             withdrawn_version: if is_withdrawal { from.clone() } else { None },
             halted: shown.is_some_and(StatusPhase::is_halted),
             acknowledged: attempt.is_some_and(|it| is_acknowledged(etcd, it)),
-            latest_spec: LatestSpec::from_etcd(etcd),
             attempt,
             members_done: updated_members(&members),
             members,
@@ -237,11 +246,19 @@ impl Progress {
             ));
         }
         notes.extend(self.remaining_path());
+        if self.latest_spec == LatestSpec::Hibernated && !self.path.is_empty() {
+            notes.push(
+                "the Etcd is hibernated; its version changes once you raise spec.replicas"
+                    .to_owned(),
+            );
+        }
         if let Some(refusal) = &self.missing_image {
             notes.push(format!("{}: {}", refusal.code(), refusal.with_remedy()));
         }
         if let Some(message) = self.message.as_ref().filter(|it| !it.is_empty())
             && !self.is(StatusPhase::Succeeded)
+            // The last note reports the pause, with the command that ends it.
+            && !(self.paused && self.is(StatusPhase::Paused))
         {
             notes.push(match &self.reason {
                 Some(reason) => format!("{reason}: {message}"),

@@ -4,7 +4,7 @@ use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
 
 use druid_api::upgrade_settings::upgrade_settings;
-use druid_api::{Etcd, UpgradeStatus, names};
+use druid_api::{Etcd, UpgradeStatus};
 use druid_operator_core::rollout::is_image_missing;
 use druid_operator_core::status::operation::{Code, OperationState, error_cause, waiting_message};
 use druid_operator_core::upgrade_summary::StatusPhase;
@@ -12,7 +12,7 @@ use druid_upgrade::WaitReason;
 use druid_upgrade::etcd::member::MemberName;
 use thiserror::Error;
 
-use super::etcd_object::{annotation, is_halted, is_paused, upgrade_phase, upgrade_status};
+use super::etcd_object::{is_halted, is_paused, is_suspended, upgrade_phase, upgrade_status};
 use super::target::{Key, command};
 
 /// The operator repeats a refused preflight after 5 seconds. A refusal that this check clears was either fixed just
@@ -49,7 +49,7 @@ pub struct Remedy {
 impl Stop {
     /// Returns what keeps the operator from applying the spec.
     pub(super) fn before_reconcile(etcd: &Etcd) -> Option<Self> {
-        if annotation(etcd, names::SUSPEND_RECONCILE).is_some() {
+        if is_suspended(etcd) {
             return Some(Self::Suspended);
         }
         Self::from_last_errors(etcd)

@@ -14,7 +14,7 @@ mod versions;
 mod wait;
 
 use druid_api::upgrade_settings::upgrade_settings;
-use druid_api::{Etcd, Upgrade, names};
+use druid_api::{Etcd, Upgrade};
 use druid_upgrade::etcd::version::{Minor, Version};
 use druid_upgrade::etcd::version_selector::VersionSelector;
 use druid_util::lines::Lines;
@@ -24,10 +24,10 @@ use serde_json::{Value, json};
 
 pub use self::refusal::VersionRefusal;
 use self::versions::requested_minor;
-pub(super) use self::versions::{Versions, missing_image};
+pub(super) use self::versions::{ReportedVersions, missing_image};
 pub use self::wait::{VersionProgress, VersionWait};
 use super::change::{ChangeResult, annotate_settings, annotated_settings};
-use super::etcd_object::{annotation, is_halted, is_paused, key, upgrade_status};
+use super::etcd_object::{is_halted, is_hibernated, is_paused, is_suspended, key, upgrade_status};
 use super::stop::Stop;
 use super::target::{Key, command, qualified_name};
 
@@ -81,7 +81,7 @@ pub struct VersionChange {
 
 impl VersionCommand {
     pub fn plan(self, etcd: &Etcd, dry_run: bool) -> Result<VersionChange, VersionRefusal> {
-        let versions = Versions::from_etcd(etcd)?;
+        let versions = ReportedVersions::from_etcd(etcd)?;
         let version = match self {
             Self::Start(request) => Some(upgrade_to(&versions, request)?),
             Self::Rollback(Some(request)) => Some(roll_back_to(&versions, request)?),
@@ -113,7 +113,10 @@ impl VersionCommand {
     }
 }
 
-fn upgrade_to(versions: &Versions, request: VersionSelector) -> Result<Minor, VersionRefusal> {
+fn upgrade_to(
+    versions: &ReportedVersions,
+    request: VersionSelector,
+) -> Result<Minor, VersionRefusal> {
     let selected = versions.select(request)?;
     let running = versions.highest_running();
     if selected < running {
@@ -122,7 +125,10 @@ fn upgrade_to(versions: &Versions, request: VersionSelector) -> Result<Minor, Ve
     Ok(selected.minor)
 }
 
-fn roll_back_to(versions: &Versions, request: VersionSelector) -> Result<Minor, VersionRefusal> {
+fn roll_back_to(
+    versions: &ReportedVersions,
+    request: VersionSelector,
+) -> Result<Minor, VersionRefusal> {
     let running = versions.lowest_running();
     if let VersionSelector::Patch(patch) = request
         && patch.minor == running.minor
@@ -145,7 +151,7 @@ fn roll_back_to(versions: &Versions, request: VersionSelector) -> Result<Minor, 
 }
 
 /// Returns the value for the field, which is its present value if there is nothing left to undo.
-fn undo_last_upgrade(versions: &Versions) -> Result<Option<Minor>, VersionRefusal> {
+fn undo_last_upgrade(versions: &ReportedVersions) -> Result<Option<Minor>, VersionRefusal> {
     let Some(origin) = versions.upgrade_origin() else {
         let is_rolling_back = versions.requested() < versions.highest_running().minor;
         return if versions.was_rolled_back || is_rolling_back {
@@ -156,6 +162,11 @@ fn undo_last_upgrade(versions: &Versions) -> Result<Option<Minor>, VersionRefusa
     };
 
     if versions.requested() > origin.minor || versions.lacks_requested_image() {
+        // The field selects the latest patch, and a rollback must not upgrade the members to it unasked.
+        let selected = versions.select(VersionSelector::Minor(origin.minor))?;
+        if selected > origin && versions.highest_running().minor == origin.minor {
+            return Err(VersionRefusal::PatchNotKept { origin, selected });
+        }
         return Ok(Some(origin.minor));
     }
 
@@ -311,10 +322,10 @@ impl VersionChange {
     /// Returns the settings that will stop the change.
     fn foreseeable_stops(&self, etcd: &Etcd) -> Vec<Stop> {
         let mut stops = Vec::new();
-        if annotation(etcd, names::SUSPEND_RECONCILE).is_some() {
+        if is_suspended(etcd) {
             stops.push(Stop::Suspended);
         }
-        if etcd.spec.replicas.0 == 0 {
+        if is_hibernated(etcd) {
             stops.push(Stop::Hibernated);
         }
         if is_paused(etcd) {

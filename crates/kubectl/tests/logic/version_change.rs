@@ -195,6 +195,8 @@ fn rollback_returns_to_the_minor_version_before_the_last_attempt() {
             "3.5: 3.5.37",
         ),
         (patched, "PatchRollback"),
+        (on("3.5.27").field("3.6"), "PatchNotKept"),
+        (on("3.6.18").upgraded_from("3.5.27"), "3.5: 3.6.18 3.5.37"),
         (on("3.6.18").field("3.6"), "NoUpgrade"),
     ] {
         assert_eq!(etcd.decide(ROLLBACK), expected, "{}", etcd.0);
@@ -298,7 +300,7 @@ fn the_plan_warns_of_what_reverts_or_stops_the_change() {
         );
     }
 
-    let withdrawal = on("3.5.27").field("3.6").plan(ROLLBACK);
+    let withdrawal = on("3.5.27").field("3.6").plan(rollback_to("3.5"));
     assert!(withdrawal.warnings[0].contains("to stay on 3.5.27, set spec.etcd.image"));
 }
 
@@ -431,26 +433,14 @@ fn a_pause_a_hold_a_suspension_and_a_hibernation_end_the_wait() {
     }
 }
 
-/// The status from before the upgrade was requested already has the target of its withdrawal.
+/// The operator cannot act on the withdrawn request without showing it in the status first.
 #[test]
-fn a_withdrawal_ends_only_once_the_operator_has_seen_it() {
+fn a_withdrawal_ends_once_the_status_shows_no_trace_of_the_request() {
     let change = on("3.5.37").field("3.6").plan(ROLLBACK);
     let wait = &mut VersionWait::new(&change);
-    let unseen = on("3.5.37")
-        .field("3.5")
-        .with(&json!({ "metadata": { "generation": 3 } }));
-    assert_waits(wait, &unseen, 0, "to accept");
-
-    let seen = json!({ "status": { "observedGeneration": 3 } });
-    assert_eq!(
-        observe(wait, &unseen.clone().with(&seen), 1),
-        done("3.5.37")
-    );
-
-    // With manual reconciliation, or while it is suspended, the generation is never observed.
-    assert_eq!(observe(wait, &unseen, 60), done("3.5.37"));
-    let suspended = unseen.annotated("druid.gardener.cloud/suspend-etcd-spec-reconcile", "");
-    assert_eq!(observe(wait, &suspended, 0), done("3.5.37"));
+    let withdrawn = on("3.5.37").field("3.5");
+    assert_waits(wait, &withdrawn.clone().path(&["3.6.18"]), 0, "to accept");
+    assert_eq!(observe(wait, &withdrawn, 1), done("3.5.37"));
 }
 
 #[test]
@@ -519,7 +509,11 @@ fn upgrade_status_shows_no_rollback_from_a_version_that_never_ran() {
         .status(&json!({ "direction": "Rollback" }));
     for (etcd, expected) in [
         (withdrawn.clone(), "withdrawn upgrade 3.5.37 -> 3.6.18"),
-        (withdrawn.touched(), "rollback 3.6.18 -> 3.5.37"),
+        (withdrawn.clone().touched(), "rollback 3.6.18 -> 3.5.37"),
+        (
+            withdrawn.status(&json!({ "history": { "rolledBackFrom": "3.6.18" } })),
+            "rollback 3.6.18 -> 3.5.37",
+        ),
     ] {
         let progress = Progress::all(&[EtcdObject::from(etcd.0)]);
         let text = bars(&progress, Timestamp::UNIX_EPOCH, Colours::Off).to_string();
@@ -536,6 +530,11 @@ fn upgrade_status_shows_the_final_target_and_a_missing_image() {
     let steps = "target 3.7.5; remaining steps: 3.6.18, 3.7.5";
     assert!(shown(second_step("Rolling")).contains(steps));
     assert!(shown(on("3.5.37").path(&["3.6.18", "3.7.5"])).contains(steps));
+
+    let hibernated = on("3.5.37").with(&json!({ "spec": { "replicas": 0 } }));
+    assert!(shown(hibernated.path(&["3.6.18"])).contains("hibernated"));
+    let paused = shown(second_step("Paused").settings(&json!({ "paused": true })));
+    assert!(!paused.contains("the cause"), "{paused}");
 
     let upgraded = on("3.7.5").attempt("3.6.18", "3.7.5", "Succeeded");
     let unseen = shown(upgraded.clone().field("3.8"));

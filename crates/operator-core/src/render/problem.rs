@@ -477,7 +477,11 @@ impl Diagnostic for SpecError {
             ),
             Self::VolumeSmaller { has, .. } => format!("set spec.storageCapacity to {has}"),
             Self::ImageUnusable { .. } => IMAGE_REMEDY.to_owned(),
-            Self::NoImage { series: minor } | Self::NoImageForData { minor } => {
+            Self::NoImage { series: minor } => format!(
+                "request a minor version that status.upgrade.availableVersions lists, or add an image named \
+                 etcd-wrapper-{minor}.PATCH to the image vector"
+            ),
+            Self::NoImageForData { minor } => {
                 format!("add an image named etcd-wrapper-{minor}.PATCH to the image vector")
             }
             Self::MemberRenamed { .. } => "recreate the Etcd with its previous spec.memberNamePrefix".to_owned(),

@@ -35,7 +35,7 @@ use super::{
     databases, election, events, network, orders, store_access, tasks, upgrade,
 };
 use crate::logic::Progress;
-use crate::logic::etcd_object::annotation;
+use crate::logic::etcd_object::is_suspended;
 use crate::logic::no_catalog::NoCatalog;
 
 /// Collects findings and gaps.
@@ -782,7 +782,7 @@ impl Judge {
                 EvidenceSource::Field("metadata.deletionTimestamp"),
             );
         }
-        if annotation(etcd, names::SUSPEND_RECONCILE).is_some() {
+        if is_suspended(etcd) {
             self.add(
                 Finding::Suspended,
                 EvidenceSource::Field("metadata.annotations"),

@@ -42,6 +42,9 @@ pub enum VersionRefusal {
         "a rollback from etcd {from} to {to} changes only the patch version, which spec.upgrade.version cannot select"
     )]
     PatchRollback { from: Version, to: Version },
+    /// Withdrawing the request would still upgrade the Etcd to the latest patch of its minor version.
+    #[error("spec.upgrade.version cannot keep etcd {origin}, because it selects {selected}")]
+    PatchNotKept { origin: Version, selected: Version },
     /// The status records no upgrade that `upgrade rollback` could undo.
     #[error("the status records no upgrade to roll back")]
     NoUpgrade,
@@ -68,6 +71,7 @@ impl Diagnostic for VersionRefusal {
             Self::EarlierVersion { .. } => "EarlierVersion",
             Self::LaterVersion { .. } => "LaterVersion",
             Self::PatchRollback { .. } => "PatchRollback",
+            Self::PatchNotKept { .. } => "PatchNotKept",
             Self::NoUpgrade => "NoUpgrade",
             Self::NoPath(_) => "NoPath",
             Self::RequestChanged(_) => "RequestChanged",
@@ -110,6 +114,10 @@ impl Diagnostic for VersionRefusal {
             }
             Self::PatchRollback { to, .. } => format!(
                 "set spec.etcd.image to an image of etcd {to}, or pass an earlier minor version with --to"
+            ),
+            Self::PatchNotKept { origin, selected } => format!(
+                "pass --to {} to stop at {selected}, or set spec.etcd.image to an image of etcd {origin}",
+                selected.minor
             ),
             Self::NoUpgrade => "pass the version with --to".to_owned(),
             Self::NoPath(step) => {

@@ -12,7 +12,7 @@ use super::refusal::VersionRefusal;
 use crate::logic::etcd_object::upgrade_status;
 
 #[derive(Clone, Debug)]
-pub(in crate::logic) struct Versions {
+pub(in crate::logic) struct ReportedVersions {
     /// `spec.upgrade.version`, or its replacement in the upgrade annotation.
     pub(super) field: Option<Minor>,
     /// The operator's target, which does not reflect a change of `field` until the next reconcile.
@@ -25,7 +25,7 @@ pub(in crate::logic) struct Versions {
     upgraded_from: Option<Version>,
 }
 
-impl Versions {
+impl ReportedVersions {
     /// Fails if setting the field would have no effect, or an unknown effect.
     pub(in crate::logic) fn from_etcd(etcd: &Etcd) -> Result<Self, VersionRefusal> {
         if etcd.metadata.deletion_timestamp.is_some() {

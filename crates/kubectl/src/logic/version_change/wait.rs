@@ -9,28 +9,27 @@
 //! A status therefore counts only once it has the requested `targetVersion`. Its attempt counts only if it is the next step
 //! of `path`, because the operator can report the new target before it has replaced the attempt.
 //!
-//! A withdrawal is the exception. The status from before the withdrawn request has its target too, so it also waits for
-//! `observedGeneration`, as long as that can be expected to change.
+//! The status from before a withdrawn request also has the target of the withdrawal, and is still right. Before its first
+//! action for a request, the operator writes the status on the condition that the Etcd is unchanged. A reconcile that has
+//! read the withdrawn request therefore either shows in the status, or fails before it acts.
 
 use std::time::Duration;
 
-use druid_api::{Etcd, UpgradeStatus, names};
+use druid_api::{Etcd, UpgradeStatus};
 use druid_operator_core::rollout::{UnfinishedChange, is_image_missing};
 use druid_operator_core::upgrade_summary::StatusPhase;
 use druid_upgrade::etcd::version::Version;
 
-use super::versions::{Versions, missing_image, parse_all};
+use super::versions::{ReportedVersions, missing_image, parse_all};
 use super::{VersionChange, VersionRefusal};
 use crate::logic::etcd_object::{
-    annotation, is_halted, updated_members, upgrade_phase, upgrade_status,
+    is_halted, is_hibernated, updated_members, upgrade_phase, upgrade_status,
 };
 use crate::logic::stop::{Stop, StopTimer, operator_activity};
 use crate::logic::target::command;
 
 /// A running operator accepts a request within this time, unless the request needs an approval.
 const ACCEPTANCE_TIME: Duration = Duration::from_secs(10);
-/// With automatic reconciliation, even a busy operator observes a generation within this time.
-const OBSERVATION_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VersionProgress {
@@ -69,7 +68,7 @@ impl<'a> VersionWait<'a> {
         etcd: &Etcd,
         elapsed: Duration,
     ) -> Result<VersionProgress, VersionRefusal> {
-        let versions = Versions::from_etcd(etcd)?;
+        let versions = ReportedVersions::from_etcd(etcd)?;
         if versions.field != self.change.version {
             return Err(VersionRefusal::RequestChanged(versions.field));
         }
@@ -77,11 +76,7 @@ impl<'a> VersionWait<'a> {
             return Err(refusal);
         }
 
-        let accepted = if self.may_be_unseen_withdrawal(etcd, elapsed) {
-            None
-        } else {
-            self.accepted(etcd, versions.target)
-        };
+        let accepted = self.accepted(etcd, versions.target);
         if let Some(accepted) = &accepted
             && accepted.is_done(etcd)
         {
@@ -100,12 +95,6 @@ impl<'a> VersionWait<'a> {
 
     fn needs_restarts(&self) -> bool {
         self.change.path.len() > 1
-    }
-
-    fn may_be_unseen_withdrawal(&self, etcd: &Etcd, elapsed: Duration) -> bool {
-        let is_suspended = annotation(etcd, names::SUSPEND_RECONCILE).is_some();
-        let may_be_observed = !is_suspended && elapsed < OBSERVATION_TIME;
-        !self.needs_restarts() && !etcd.is_spec_observed() && may_be_observed
     }
 
     /// The image vector can get a later patch version during the wait. The requested version has an image, so a refusal
@@ -165,12 +154,17 @@ impl<'a> VersionWait<'a> {
 
         let remaining = accepted.path.len();
         let steps = self.change.path.len().saturating_sub(1).max(remaining);
-        format!(
-            "step {} of {steps} to {}: {next}, {}",
+        let position = format!(
+            "step {} of {steps} to {}",
             steps - remaining + 1,
-            accepted.target,
-            accepted.describe_step(etcd)
-        )
+            accepted.target
+        );
+        let activity = accepted.describe_step(etcd);
+        if *next == accepted.target {
+            format!("{position}: {activity}")
+        } else {
+            format!("{position}: {next}, {activity}")
+        }
     }
 }
 
@@ -221,8 +215,4 @@ impl Accepted<'_> {
             self.upgrade.message.as_deref().unwrap_or_default()
         )
     }
-}
-
-fn is_hibernated(etcd: &Etcd) -> bool {
-    etcd.spec.replicas.0 == 0
 }

@@ -1,5 +1,7 @@
 //! The status shows where an Etcd is going, and never reports success while a requested version is outstanding.
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
 
 use super::{Action, Simulation, case};
@@ -88,4 +90,38 @@ fn earlier_success_does_not_count_while_the_next_upgrade_waits_for_a_slot() {
         assert_eq!(it.upgrade_complete("b"), ["True", "Succeeded"]);
         assert_eq!(it.upgrade_status("b")["to"], "3.6.15");
     });
+}
+
+/// `kubectl druid upgrade rollback --wait` ends at once if the status shows no trace of the withdrawn request.
+#[test]
+fn request_that_is_withdrawn_before_the_status_shows_it_causes_no_action() {
+    for requests in 1..=12 {
+        case(true, async |it| {
+            it.perform(Action::Series(0, 5));
+            let connection = Arc::clone(&it.operator.connection);
+            connection.hang_after(requests);
+            let mut reconciling = it.operator.reconcile("a");
+            tokio::select! {
+                biased;
+                _ = &mut reconciling => return,
+                _ = connection.stops() => {}
+            }
+
+            it.perform(Action::Series(0, 4));
+            if it.upgrade_status("a")["targetVersion"] != "3.4.34" {
+                return;
+            }
+            let earlier_writes = connection.writes().len();
+            connection.wake(u8::MAX);
+            reconciling.await;
+
+            assert_eq!(it.upgrade_status("a")["targetVersion"], "3.4.34");
+            for write in &connection.writes()[earlier_writes..] {
+                let is_action = ["etcdopstasks/", "pods/", "statefulsets/"]
+                    .iter()
+                    .any(|kind| write.contains(&format!(" {kind}")));
+                assert!(!is_action, "after {requests} requests: {write}");
+            }
+        });
+    }
 }

@@ -63,7 +63,7 @@ impl FakeCluster {
             .is_some_and(|link| link.pods == [pod, peer] || link.pods == [peer, pod])
     }
 
-    /// Since 3.5, etcd does not notice the dropped packets of a connection that it has opened earlier.
+    /// Without peer timeouts, etcd does not notice the dropped packets of a connection that it has opened earlier.
     fn notices_broken_link(&self) -> bool {
         let Some(link) = self.broken_link() else {
             return false;
