@@ -21,6 +21,7 @@ use druid_store::encrypted::upload_name;
 use druid_store::upload::Sink;
 use druid_store::{Store, StoreError};
 use druid_upgrade::etcd::size::read_allowance;
+use futures_util::future::try_join;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
@@ -132,19 +133,13 @@ pub async fn take(
 ) -> Result<Option<Object>, FullError> {
     let until = Instant::now() + request.timeout;
     let begin = async {
-        let named = revision(request, client).await?;
+        let named = revision(request, client, ETCD_CALL_TIMEOUT).await?;
         if request.skip_at_revision == Some(named) {
             return Ok(None);
         }
         send_event(events, Event::FullNamed { named }).await;
         let dir = request.data_dir.as_ref();
         let snapshot = client.full_snapshot(dir, ETCD_CALL_TIMEOUT).await?;
-        // The content is fixed by now, so this revision is an upper bound.
-        let upper_bound = revision(request, client).await?;
-        if let Some(missing) = request.missing_revision {
-            require_visible_gap(missing, client).await?;
-        }
-        send_event(events, Event::FullStreamStarted { upper_bound }).await;
         Ok::<_, FullError>(Some((named, snapshot)))
     };
     let named = timeout_at(until, begin).await;
@@ -153,8 +148,13 @@ pub async fn take(
     };
     let name = upload_name(store.as_ref(), name(request, named)?);
     let key = Key::new(&request.prefix, name).in_layout(request.timeline.layout());
-    let endpoint = client.endpoint().to_string();
-    let bytes = stream_to_store(request, snapshot, endpoint, store, &key, until, cancel).await?;
+    let upload = Upload {
+        request,
+        client,
+        events,
+        until,
+    };
+    let bytes = upload.run(snapshot, store, &key, cancel).await?;
     Ok(Some(Object {
         key,
         bytes: Some(bytes),
@@ -163,7 +163,11 @@ pub async fn take(
 
 /// Fails if etcd has compacted the `missing` revision. The snapshot would then pass as intact, and supersede the last backup that
 /// has the lost keys. The stream has already started, so a later compaction does not change its content.
-async fn require_visible_gap(missing: Revision, client: &Client) -> Result<(), FullError> {
+async fn require_visible_gap(
+    missing: Revision,
+    client: &Client,
+    deadline: Duration,
+) -> Result<(), FullError> {
     // etcd serves the revision of its compaction, and none before it.
     let options = RangeOptions {
         revision: missing.get() - 1,
@@ -171,10 +175,7 @@ async fn require_visible_gap(missing: Revision, client: &Client) -> Result<(), F
         ..RangeOptions::default()
     };
 
-    match client
-        .range(Keys::One(&[0]), options, ETCD_CALL_TIMEOUT)
-        .await
-    {
+    match client.range(Keys::One(&[0]), options, deadline).await {
         Ok(_) => Ok(()),
         Err(error) if matches!(error.kind, Kind::Compacted(_)) => {
             Err(FullError::HidesLoss(missing))
@@ -191,11 +192,15 @@ fn name(request: &Request, named: Revision) -> Result<Name, FullError> {
     Ok(Name::full(named, created, codec, request.is_final))
 }
 
-async fn revision(request: &Request, client: &Client) -> Result<Revision, FullError> {
+async fn revision(
+    request: &Request,
+    client: &Client,
+    deadline: Duration,
+) -> Result<Revision, FullError> {
     let revision = if request.has_quorum {
-        client.revision(ETCD_CALL_TIMEOUT).await?
+        client.revision(deadline).await?
     } else {
-        client.local_revision(ETCD_CALL_TIMEOUT).await?
+        client.local_revision(deadline).await?
     };
     Revision::new(revision).ok_or_else(|| FullError::Unnameable(format!("revision {revision}")))
 }
@@ -205,53 +210,81 @@ async fn send_event(events: &mpsc::Sender<Event>, event: Event) {
     let _ = events.send(event).await;
 }
 
-/// Runs three stages concurrently: reading the snapshot, compression on a blocking thread, and the upload.
-async fn stream_to_store(
-    request: &Request,
-    snapshot: FullSnapshot,
-    endpoint: String,
-    store: &Arc<dyn Store>,
-    key: &Key,
+/// The part of a full snapshot during which etcd's stream is open.
+struct Upload<'a> {
+    request: &'a Request,
+    client: &'a Client,
+    events: &'a mpsc::Sender<Event>,
+    /// The deadline, before the size of the database extends it.
     until: Instant,
-    cancel: oneshot::Receiver<()>,
-) -> Result<u64, FullError> {
-    let total = snapshot.database_bytes();
-    let allowance = read_allowance(total);
-    let (until, timeout) = (until + allowance, request.timeout + allowance);
-    let (sink, mut body) = Sink::new(Some(max_compressed_bytes(total)));
-    body.timeline = Some(request.timeline.record_digest());
-    let (chunks, received) = mpsc::channel(BUFFERED_CHUNKS);
-    let packing = (request.packing, request.threads);
-    let checksum = snapshot.checksum();
-    let work = spawn_blocking(move || pack(received, packing, checksum, sink, endpoint));
-    let key = key.to_string();
-    let put = store.put(&key, body);
-    let feeding = async {
-        let meter = Meter::new(request.progress);
-        meter.start(activity(&snapshot), Some(total));
-        let fed = tokio::select! {
-            fed = feed(snapshot, &chunks, &meter) => fed.map_err(FullError::from),
-            _ = cancel => Err(FullError::Cancelled),
-            () = tokio::time::sleep_until(until) => Err(FullError::TimedOut(timeout)),
+}
+
+impl Upload<'_> {
+    /// Runs three stages concurrently: reading the snapshot, compression on a blocking thread, and the upload.
+    async fn run(
+        &self,
+        snapshot: FullSnapshot,
+        store: &Arc<dyn Store>,
+        key: &Key,
+        cancel: oneshot::Receiver<()>,
+    ) -> Result<u64, FullError> {
+        let request = self.request;
+        let total = snapshot.database_bytes();
+        let allowance = read_allowance(total);
+        let (until, timeout) = (self.until + allowance, request.timeout + allowance);
+
+        let (sink, mut body) = Sink::new(Some(max_compressed_bytes(total)));
+        body.timeline = Some(request.timeline.record_digest());
+        let (chunks, received) = mpsc::channel(BUFFERED_CHUNKS);
+        let packing = (request.packing, request.threads);
+        let checksum = snapshot.checksum();
+        let endpoint = self.client.endpoint().to_string();
+        let work = spawn_blocking(move || pack(received, packing, checksum, sink, endpoint));
+        let key = key.to_string();
+        let put = store.put(&key, body);
+
+        let feeding = async {
+            let meter = Meter::new(request.progress);
+            meter.start(activity(&snapshot), Some(total));
+            let both = try_join(feed(snapshot, &chunks, &meter), self.query_content(timeout));
+            let fed = tokio::select! {
+                fed = both => fed.map(drop),
+                _ = cancel => Err(FullError::Cancelled),
+                () = tokio::time::sleep_until(until) => Err(FullError::TimedOut(timeout)),
+            };
+            if fed.is_ok() {
+                // If the compressor has stopped, it reports its own error.
+                let _ = chunks.send(Chunk::End).await;
+            }
+            drop(chunks);
+            fed
         };
-        if fed.is_ok() {
-            // If the compressor has stopped, it reports its own error.
-            let _ = chunks.send(Chunk::End).await;
+
+        // If reading stops early, the other stages see their channels close without `End` and clean up.
+        let all = async { tokio::join!(feeding, work, put) };
+        let (fed, packed, written) = timeout_at(until + CLEANUP_TIMEOUT, all)
+            .await
+            .map_err(|_| FullError::TimedOut(timeout))?;
+        let packed = packed.map_err(|it| FullError::Pack(io::Error::other(it)))?;
+        match (fed, packed, written) {
+            (Ok(()), Ok(()), Ok(written)) => Ok(written),
+            // A failed upload also breaks the compressor, so the store's error is the cause.
+            (Ok(()), Ok(()) | Err(FullError::Pack(_)), Err(error)) => Err(error.into()),
+            (Err(error), _, _) | (Ok(()), Err(error), _) => Err(error),
         }
-        drop(chunks);
-        fed
-    };
-    // If reading stops early, the other stages see their channels close without `End` and clean up.
-    let all = async { tokio::join!(feeding, work, put) };
-    let (fed, packed, written) = timeout_at(until + CLEANUP_TIMEOUT, all)
-        .await
-        .map_err(|_| FullError::TimedOut(timeout))?;
-    let packed = packed.map_err(|it| FullError::Pack(io::Error::other(it)))?;
-    match (fed, packed, written) {
-        (Ok(()), Ok(()), Ok(written)) => Ok(written),
-        // A failed upload also breaks the compressor, so the store's error is the cause.
-        (Ok(()), Ok(()) | Err(FullError::Pack(_)), Err(error)) => Err(error.into()),
-        (Err(error), _, _) | (Ok(()), Err(error), _) => Err(error),
+    }
+
+    /// Queries what can be known only once the content is fixed.
+    ///
+    /// This runs beside the stream, and with the deadline of the whole snapshot: if a defragmentation is waiting for the
+    /// stream, etcd answers only after the stream has ended.
+    async fn query_content(&self, deadline: Duration) -> Result<(), FullError> {
+        let upper_bound = revision(self.request, self.client, deadline).await?;
+        if let Some(missing) = self.request.missing_revision {
+            require_visible_gap(missing, self.client, deadline).await?;
+        }
+        send_event(self.events, Event::FullStreamStarted { upper_bound }).await;
+        Ok(())
     }
 }
 
@@ -268,7 +301,7 @@ async fn feed(
     mut snapshot: FullSnapshot,
     chunks: &mpsc::Sender<Chunk>,
     meter: &Meter,
-) -> Result<(), FullSnapshotError> {
+) -> Result<(), FullError> {
     while let Some(chunk) = snapshot.next().await? {
         meter.add(chunk.len() as u64);
         if chunks.send(Chunk::Bytes(chunk)).await.is_err() {

@@ -54,7 +54,7 @@ pub struct SnapshotterOptions {
 }
 
 impl SnapshotterOptions {
-    fn full_request(&self, listing: &Listing) -> Request {
+    pub(crate) fn full_request(&self, listing: &Listing) -> Request {
         Request {
             prefix: self.prefix.clone(),
             timeline: listing.timeline().clone(),

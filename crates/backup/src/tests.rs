@@ -3,6 +3,7 @@
 mod bucket;
 mod collecting;
 mod corrupt_member;
+mod defragmentation;
 pub(crate) mod store;
 mod timelines;
 

@@ -51,10 +51,10 @@ impl Client {
     /// etcd can reuse the few pages while they are read. At worst, that causes a needless full snapshot, or delays one
     /// until the next audit.
     async fn auth_state_in_file(&self) -> Option<AuthState> {
-        let Hasher::File(path) = self.hasher.as_deref()? else {
+        let Hasher::File(dir) = self.hasher.as_deref()? else {
             return None;
         };
-        let path = path.clone();
+        let path = dir.database();
         let read = move || AuthState::of_database(FileAt::open(&path).ok()?).ok();
         tokio::task::spawn_blocking(read).await.ok()?
     }

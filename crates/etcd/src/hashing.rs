@@ -11,7 +11,6 @@
 #[cfg(test)]
 mod tests;
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +21,7 @@ use druid_upgrade::etcd::member::MemberId;
 use druid_util::routes::SidecarRoute;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::data_dir::DataDir;
 use super::live_database::{LiveReadError, MIN_PAUSED_BYTES, TURN, Transaction};
 use super::{Client, Error, HashKv, Kind, MemberStatus};
 
@@ -38,7 +38,7 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) enum Hasher {
     /// This process, from the database file.
-    File(PathBuf),
+    File(DataDir),
     /// The sidecar at this base URL.
     Sidecar(Box<HttpClient>, String),
 }
@@ -46,8 +46,8 @@ pub(super) enum Hasher {
 impl Client {
     /// Computes hashes, and reads the auth state, from the member's database file.
     #[must_use]
-    pub fn with_database(mut self, path: PathBuf) -> Self {
-        self.hasher = Some(Arc::new(Hasher::File(path)));
+    pub fn with_data_dir(mut self, dir: DataDir) -> Self {
+        self.hasher = Some(Arc::new(Hasher::File(dir)));
         self
     }
 
@@ -79,13 +79,13 @@ impl Client {
         }
         if let Some(hasher) = &self.hasher {
             let offloaded = match hasher.as_ref() {
-                Hasher::File(path) => {
+                Hasher::File(dir) => {
                     let revision = if revision == 0 {
                         status.revision
                     } else {
                         revision
                     };
-                    hash_file(self, path, revision, deadline).await
+                    hash_file(self, &status, dir, revision, deadline).await
                 }
                 Hasher::Sidecar(http, base) => {
                     request(http, base, status.id, revision, deadline).await
@@ -166,7 +166,8 @@ impl NoHash {
 /// Hashes a revision that the member has applied. Dropping the future stops the work.
 async fn hash_file(
     client: &Client,
-    path: &Path,
+    status: &MemberStatus,
+    dir: &DataDir,
     revision: i64,
     deadline: Duration,
 ) -> Result<HashKv, NoHash> {
@@ -174,8 +175,8 @@ async fn hash_file(
     let at = Revision::new(revision).ok_or_else(compacted)?;
 
     let _turn = TURN.lock().await;
-    let transaction = Transaction::begin(client, deadline).await?;
-    let hashed = transaction.read_file(path, move |database| {
+    let mut transaction = Transaction::begin(client, status, dir, deadline).await?;
+    let hashed = transaction.read(move |database| {
         database.prefetch()?;
         Ok(hash_kv(database, at)?)
     });

@@ -5,23 +5,28 @@
 //! those meta pages and the rest of the file are therefore a consistent database, which nothing has to copy.
 //!
 //! The stream of a small database can end within the buffers, so a scan copies such a database from the stream.
+//!
+//! # Deadlocks
+//!
+//! A defragmentation takes etcd's locks, and then waits for the open transactions. Every request that reads the database waits
+//! for those locks. **No progress of a stream may therefore depend on such a request**, or etcd serves no client until one of
+//! them times out. Readers send their requests before the stream starts, or beside it.
 
 mod identity;
 mod member_file;
 #[cfg(test)]
 mod tests;
+mod transaction;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use druid_common::cancellation::{CancelOnDrop, CancellationToken};
 use druid_common::files::read_at::FileAt;
 use druid_common::files::scratch::{Scratch, Volume};
-use druid_etcd_format::bolt::ReadAt;
 use druid_etcd_format::scan::{Findings, scan};
-use druid_etcd_format::snapshot_file::{Database, Extent, SnapshotDamage, Trailer};
+use druid_etcd_format::snapshot_file::{Database, SnapshotDamage, Trailer};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
@@ -29,14 +34,12 @@ use tokio::task::{JoinError, spawn_blocking};
 
 pub use self::identity::OtherFile;
 pub(crate) use self::member_file::MemberFile;
+pub(crate) use self::transaction::Transaction;
 use crate::data_dir::DataDir;
-use crate::{Client, Error, STREAM_WINDOW_BYTES, Snapshot};
+use crate::{Client, Error};
 
 /// The snapshot stream of a smaller database could end within the buffers.
 pub(crate) const MIN_PAUSED_BYTES: u64 = 8 << 20;
-/// More than etcd can send ahead on a paused stream.
-const UNBUFFERED_BYTES: u64 = 4 * STREAM_WINDOW_BYTES as u64;
-const PREFETCH_BYTES: usize = 256 << 10;
 
 /// A process hashes or scans one database at a time, which bounds its memory and the load on the volume.
 pub(crate) static TURN: Mutex<()> = Mutex::const_new(());
@@ -75,6 +78,13 @@ impl LiveReadError {
             source: source.into(),
         }
     }
+
+    fn other_file(path: &Path) -> impl Fn(OtherFile) -> Self {
+        move |reason| Self::OtherFile {
+            path: path.to_owned(),
+            reason,
+        }
+    }
 }
 
 impl Client {
@@ -85,13 +95,13 @@ impl Client {
         deadline: Duration,
     ) -> Result<Findings, LiveReadError> {
         let _turn = TURN.lock().await;
-        let transaction = Transaction::begin(self, deadline).await?;
+        let status = self.status(deadline).await?;
+        let mut transaction = Transaction::begin(self, &status, dir, deadline).await?;
         if transaction.database_bytes() < MIN_PAUSED_BYTES {
-            return transaction.scan_copy(dir.same_volume()).await;
+            return scan_copy(transaction, dir.same_volume()).await;
         }
 
-        let path = dir.database();
-        let findings = transaction.read_file(&path, |database| {
+        let findings = transaction.read(|database| {
             database.prefetch()?;
             Ok(scan(database)?.findings)
         });
@@ -99,138 +109,33 @@ impl Client {
     }
 }
 
-/// A read transaction of the member, which a paused snapshot stream keeps open.
-pub(crate) struct Transaction {
-    stream: Snapshot,
-    /// The beginning of the stream.
-    head: Vec<u8>,
-    deadline: Duration,
-}
+/// Copies the stream to an unnamed file in `directory`, and scans the copy. The allocator could keep a copy in memory for as
+/// long as the process runs.
+async fn scan_copy(transaction: Transaction, directory: &Path) -> Result<Findings, LiveReadError> {
+    let Transaction {
+        mut stream,
+        head,
+        deadline,
+        ..
+    } = transaction;
+    let directory = directory.to_owned();
+    let runtime = Handle::current();
 
-impl Transaction {
-    pub(crate) async fn begin(client: &Client, deadline: Duration) -> Result<Self, Error> {
-        // A wider window would let the stream end while it seems to be paused.
-        let mut stream = client.snapshot_over(&client.channel, deadline).await?;
+    spawn_blocking(move || {
+        let failed = LiveReadError::at::<io::Error>(&directory);
+        let mut copy = Scratch::new(&directory, Volume::Idle).map_err(failed)?;
+        let mut trailer = Trailer::new();
 
-        let mut head = Vec::new();
-        while head.len() < Extent::HEAD
-            && let Some(chunk) = stream.next(deadline).await?
-        {
-            head.extend_from_slice(&chunk);
+        let mut next = Some(Bytes::from(head));
+        while let Some(chunk) = next {
+            trailer.feed(&chunk);
+            copy.append(&chunk).map_err(failed)?;
+            next = runtime.block_on(stream.next(deadline))?;
         }
+        trailer.finish()?;
 
-        Ok(Self {
-            stream,
-            head,
-            deadline,
-        })
-    }
-
-    fn database_bytes(&self) -> u64 {
-        self.head.len() as u64 + self.stream.remaining()
-    }
-
-    /// Runs `read` on the member's database file, on a blocking thread. Dropping the future stops the work.
-    pub(crate) async fn read_file<T: Send + 'static>(
-        mut self,
-        path: &Path,
-        read: impl FnOnce(FileView) -> Result<T, FileError> + Send + 'static,
-    ) -> Result<T, LiveReadError> {
-        if self.stream.remaining() <= UNBUFFERED_BYTES {
-            return Err(LiveReadError::TooSmall);
-        }
-
-        let awaited = CancelOnDrop::default();
-        let cancellation = awaited.token();
-        let head = std::mem::take(&mut self.head);
-        let database = path.to_owned();
-
-        // A defragmentation replaces the file, but not during a transaction, so the file is opened only now.
-        let result = spawn_blocking(move || {
-            let file = FileAt::open(&database)?;
-            read(FileView {
-                head,
-                file,
-                cancellation,
-            })
-        })
-        .await?;
-
-        self.require_still_open().await?;
-        result.map_err(LiveReadError::at(path))
-    }
-
-    /// If etcd had restarted or closed the stream, it could have overwritten the pages. New data proves that it has not.
-    async fn require_still_open(&mut self) -> Result<(), LiveReadError> {
-        let paused_at = self.stream.remaining();
-        while paused_at.saturating_sub(self.stream.remaining()) < UNBUFFERED_BYTES {
-            let chunk = self.stream.next(self.deadline).await?;
-
-            // etcd may have ended the transaction before the last chunks were received.
-            if chunk.is_none() || self.stream.remaining() <= UNBUFFERED_BYTES {
-                return Err(LiveReadError::TooSmall);
-            }
-        }
-        Ok(())
-    }
-
-    /// Copies the stream to an unnamed file in `directory`, and scans the copy. The allocator could keep a copy in memory
-    /// for as long as the process runs.
-    async fn scan_copy(mut self, directory: &Path) -> Result<Findings, LiveReadError> {
-        let directory = directory.to_owned();
-        let runtime = Handle::current();
-
-        spawn_blocking(move || {
-            let failed = LiveReadError::at::<io::Error>(&directory);
-            let mut copy = Scratch::new(&directory, Volume::Idle).map_err(failed)?;
-            let mut trailer = Trailer::new();
-
-            let mut next = Some(Bytes::from(std::mem::take(&mut self.head)));
-            while let Some(chunk) = next {
-                trailer.feed(&chunk);
-                copy.append(&chunk).map_err(failed)?;
-                next = runtime.block_on(self.stream.next(self.deadline))?;
-            }
-            trailer.finish()?;
-
-            let copy = FileAt::new(copy).map_err(failed)?;
-            Ok(scan(Database::of(copy)).map_err(failed)?.findings)
-        })
-        .await?
-    }
-}
-
-/// The file as the transaction sees it.
-pub(crate) struct FileView {
-    /// The beginning of the snapshot stream.
-    head: Vec<u8>,
-    file: FileAt,
-    cancellation: CancellationToken,
-}
-
-impl FileView {
-    /// Reads the file sequentially into the page cache, because a walk visits the pages in any order.
-    pub(crate) fn prefetch(&self) -> io::Result<()> {
-        let mut buffer = vec![0; PREFETCH_BYTES];
-        for block in 0..self.size() / PREFETCH_BYTES as u64 {
-            self.read_at(block * PREFETCH_BYTES as u64, &mut buffer)?;
-        }
-        Ok(())
-    }
-}
-
-impl ReadAt for FileView {
-    type Error = io::Error;
-
-    fn size(&self) -> u64 {
-        self.file.size()
-    }
-
-    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
-        if self.cancellation.is_canceled() {
-            return Err(io::Error::other("the read was canceled"));
-        }
-        let from_head = self.head.as_slice().read_at(offset, into);
-        from_head.or_else(|_| self.file.read_at(offset, into))
-    }
+        let copy = FileAt::new(copy).map_err(failed)?;
+        Ok(scan(Database::of(copy)).map_err(failed)?.findings)
+    })
+    .await?
 }

@@ -61,11 +61,8 @@ impl Client {
         deadline: Duration,
     ) -> Result<Option<Origin>, LiveReadError> {
         let mut file = MemberFile::open(self, dir, deadline).await?;
-        let origin = file.read(|database| Ok(Origin::of_database(database)?));
-        let origin = origin.await?;
-
-        file.require_open_transaction().await?;
-        Ok(origin)
+        file.read(|database| Ok(Origin::of_database(database)?))
+            .await
     }
 
     async fn origin_in_stream(&self, deadline: Duration) -> Result<Option<Origin>, Error> {

@@ -566,8 +566,8 @@ async fn mutual_tls_works(release: Release) {
 
     // The common name of the certificate is the user root, so reads still succeed.
     good.auth_enable("secret", D).await.unwrap();
-    let database = data_dir::database_of(&cluster.nodes[0].data);
-    for etcd in [good.clone(), good.with_database(database)] {
+    let dir = data_dir::DataDir::new(&cluster.nodes[0].data).unwrap();
+    for etcd in [good.clone(), good.with_data_dir(dir)] {
         assert_eq!(
             etcd.auth_state(D).await.unwrap().unwrap().enabled,
             Some(true)
@@ -585,7 +585,7 @@ async fn auth_state_is_read_from_the_database_without_metrics() {
     // The peer URL serves no metrics.
     etcd.http = client(&node.peer_url).http;
     assert_eq!(etcd.auth_state(D).await, Ok(None));
-    let etcd = etcd.with_database(data_dir::database_of(&node.data));
+    let etcd = etcd.with_data_dir(data_dir::DataDir::new(&node.data).unwrap());
     assert_eq!(etcd.auth_state(D).await, expected);
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use druid_etcd::data_dir::DataDirError;
 use druid_etcd::{self as etcd, endpoint::ParseEndpointError};
 use thiserror::Error;
 
@@ -36,6 +37,8 @@ pub(crate) enum RehearseError {
     Etcd(#[from] etcd::Error),
     #[error("{0}")]
     Endpoint(#[from] ParseEndpointError),
+    #[error("{0}")]
+    DataDir(#[from] DataDirError),
     #[error("{0}")]
     Report(#[from] WriteReportError),
     /// Another error that a full disk caused.
@@ -73,6 +76,7 @@ impl RehearseError {
             | Self::Load(_)
             | Self::Etcd(_)
             | Self::Endpoint(_)
+            | Self::DataDir(_)
             | Self::Report(_)
             | Self::NoEvidence
             | Self::DiskFull { .. }

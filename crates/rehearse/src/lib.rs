@@ -37,6 +37,7 @@ use std::time::Duration;
 use druid_common::clock;
 use druid_common::files::volume::VolumeSpace;
 use druid_common::terminal::Mode;
+use druid_etcd::data_dir::DataDir;
 use druid_etcd::shim::Shim;
 use druid_etcd::{Client, Endpoint};
 use druid_etcd_format::settings::EtcdSettings;
@@ -459,8 +460,8 @@ fn lab_spec(
 fn clients(lab: &Lab) -> Result<Vec<(MemberName, Client)>, RehearseError> {
     let client = |(name, url): (MemberName, String)| {
         let endpoint: Endpoint = url.parse()?;
-        let database = lab.database(&name);
-        Ok((name, Client::new(endpoint, None)?.with_database(database)))
+        let dir = DataDir::new(&lab.data_dir(&name))?;
+        Ok((name, Client::new(endpoint, None)?.with_data_dir(dir)))
     };
     lab.client_urls().into_iter().map(client).collect()
 }

@@ -8,7 +8,7 @@ use druid_common::clock;
 use druid_common::files::atomic::{self, Readers};
 use druid_etcd as etcd;
 use druid_etcd::Client;
-use druid_etcd::data_dir::{DataDir, database_of};
+use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd::observe;
 use druid_upgrade::etcd::cluster::{
     Answer, Answered, ClusterState, DeepReads, ForcedSnapshots, ImageCheck, Observation,
@@ -51,6 +51,8 @@ pub enum WorkerError {
     },
     #[error("{0}")]
     Address(String),
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
     /// An action failed; the engine decides again.
     #[error("{0}")]
     Act(String),
@@ -107,7 +109,7 @@ fn clients(plan: &Plan) -> Result<Vec<(MemberName, Client)>, WorkerError> {
             Client::new(endpoint, None).map_err(|error| WorkerError::Address(error.to_string()))?;
         Ok((
             name.clone(),
-            client.with_database(database_of(&plan.data_dirs[name])),
+            client.with_data_dir(DataDir::new(&plan.data_dirs[name])?),
         ))
     };
     plan.members.iter().map(client).collect()

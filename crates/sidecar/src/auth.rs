@@ -212,7 +212,7 @@ impl AuthWatcher {
                 credentials,
                 application_user: self.args.auth_application_user.clone(),
             });
-        let database = clients.database.clone().unwrap_or_default();
+        let database = clients.database().unwrap_or_default();
         let earlier = self.verified.clone();
         let mut found =
             blocking(move || Inspection::read(&database, desired.as_ref(), &earlier)).await?;

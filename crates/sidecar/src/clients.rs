@@ -5,6 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use druid_common::files::stamp::Stamp;
+use druid_etcd::data_dir::DataDir;
 use druid_etcd::endpoint::ParseEndpointError;
 use druid_etcd::{self as etcd, Client, Endpoint, Login, Tls, TlsConfig, TlsError};
 use thiserror::Error;
@@ -40,8 +41,8 @@ pub(crate) struct Clients {
     service: Vec<Endpoint>,
     tls: Tls,
     pub(crate) login: Option<Login>,
-    /// The database file of the local member.
-    pub(crate) database: Option<PathBuf>,
+    /// The data directory of the local member.
+    data_dir: Option<DataDir>,
     cached: Mutex<CachedClients>,
 }
 
@@ -68,22 +69,27 @@ impl Clients {
             service,
             tls,
             login,
-            database: None,
+            data_dir: None,
             cached: Mutex::new(cached),
         })
     }
 
-    /// Makes the local client compute hashes from this database file.
-    pub(crate) fn with_database(mut self, path: PathBuf) -> Self {
-        self.database = Some(path);
+    /// Makes the local client compute hashes from the database in this directory.
+    pub(crate) fn with_data_dir(mut self, dir: DataDir) -> Self {
+        self.data_dir = Some(dir);
         self
+    }
+
+    /// Returns the database file of the local member.
+    pub(crate) fn database(&self) -> Option<PathBuf> {
+        self.data_dir.as_ref().map(DataDir::database)
     }
 
     /// Returns the client for the local member.
     pub(crate) fn local(&self) -> Client {
         let local = self.with(|cached| cached.local.clone());
-        match &self.database {
-            Some(path) => local.with_database(path.clone()),
+        match &self.data_dir {
+            Some(dir) => local.with_data_dir(dir.clone()),
             None => local,
         }
     }

@@ -283,7 +283,7 @@ impl Prepared {
         let clients = clients(args, &source)?;
         let dir = DataDir::new(&args.data_dir)?;
         dir.finish_swap(druid_common::clock::now())?;
-        let clients = Arc::new(clients.with_database(dir.database()));
+        let clients = Arc::new(clients.with_data_dir(dir.clone()));
         let (sender, leadership) = watch::channel(Leadership::default());
         let leases = Arc::new(Leases::new(environment.api_server()?));
         let shared = Shared {
@@ -365,7 +365,7 @@ impl Shared {
             lease_uid: <_>::default(),
             service_gate: auth::service_gate::ServiceGate {
                 is_required: args.auth.is_required(),
-                database: self.clients.database.clone().unwrap_or_default(),
+                database: self.clients.database().unwrap_or_default(),
                 source: self.source.clone(),
                 leases: Arc::clone(&self.leases),
             },

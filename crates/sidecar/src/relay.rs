@@ -46,7 +46,7 @@ pub(super) async fn serve(leases: Arc<Leases>, api: Arc<Api>) {
     };
     let (sender, annotations) = watch::channel(Annotations::new());
     let following = follow(server, &leases, &lease, sender, api.lease_uid.clone());
-    let database = api.clients.database.clone().unwrap_or_default();
+    let database = api.clients.database().unwrap_or_default();
     let leaving = leave_before_removal(&database, annotations.clone());
     let worker = Worker {
         leases: Arc::clone(&leases),
@@ -191,8 +191,8 @@ impl Worker {
         if !self.api.clients.has_other_voters().await.unwrap_or(false) {
             return None;
         }
-        let database = self.api.clients.database.as_ref()?;
-        OutOfService::request(database)
+        let database = self.api.clients.database()?;
+        OutOfService::request(&database)
             .await
             .inspect_err(|error| tracing::warn!(%error, "the member stays in the Service during its defragmentation"))
             .ok()

@@ -176,7 +176,7 @@ async fn back_up(args: &Args) -> Result<(), Error> {
     }
     match mode {
         Mode::Continuous => continuous::run(args, clients).await,
-        Mode::Full => once::full(args, clients).await,
+        Mode::Full => Box::pin(once::full(args, clients)).await,
         Mode::Delta => once::delta(args, &clients).await,
         Mode::Pipe => pipe::run(args, &clients).await,
     }

@@ -198,19 +198,21 @@ async fn outdated_or_diverged_copy_of_the_directory_selects_the_stream() {
     // A snapshot commits the last write.
     drop(from_file(&etcd, node).await);
     let parent = tempfile::tempdir().unwrap();
-    let path = parent.path().join("copy");
-    let copied = Command::new("cp")
-        .arg("-r")
-        .args([&node.data, &path])
-        .status();
-    assert!(copied.unwrap().success());
-    let copy = DataDir::new(&path).unwrap();
+    let [diverged, outdated] = ["diverged", "outdated"].map(|name| {
+        let path = parent.path().join(name);
+        let copied = Command::new("cp")
+            .arg("-r")
+            .args([&node.data, &path])
+            .status();
+        assert!(copied.unwrap().success());
+        path
+    });
 
-    test_support::etcd::alter_database(&path, "only on the member");
-    let doubt = doubt_about(&copy, &etcd).await;
+    test_support::etcd::alter_database(&diverged, "only on the member");
+    let doubt = doubt_about(&DataDir::new(&diverged).unwrap(), &etcd).await;
     assert!(is_other_file(&doubt, OtherFile::LastChange), "{doubt}");
 
     etcd.put(b"later", b"write", None, D).await.unwrap();
-    let doubt = doubt_about(&copy, &etcd).await;
+    let doubt = doubt_about(&DataDir::new(&outdated).unwrap(), &etcd).await;
     assert!(is_other_file(&doubt, OtherFile::Transaction), "{doubt}");
 }

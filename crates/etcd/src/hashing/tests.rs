@@ -5,7 +5,6 @@ use test_support::wait::until_async;
 
 use super::*;
 use crate::Keys;
-use crate::data_dir::{DataDir, database_of};
 
 const D: Duration = Duration::from_secs(30);
 
@@ -34,7 +33,9 @@ async fn file_has_the_hash_of_etcd(release: Release) {
     let cluster = Cluster::start(&[release]);
     let node = &cluster.nodes[0];
     let etcd = filled(node).await;
-    let local = etcd.clone().with_database(database_of(&node.data));
+    let local = etcd
+        .clone()
+        .with_data_dir(DataDir::new(&node.data).unwrap());
     for round in 0..4 {
         let revision = etcd.put(&[round, 1], b"changed", None, D).await.unwrap();
         let expected = etcd.hash_kv(revision, D).await.unwrap();
@@ -91,7 +92,8 @@ async fn etcd_loads_its_database_before_it_replaces_an_unusable_hasher() {
         .with_sidecar(HttpClient::plain().unwrap(), node.client_url.clone());
     for client in [
         without_route,
-        etcd.clone().with_database(node.data.join("missing")),
+        etcd.clone()
+            .with_data_dir(DataDir::new(&node.data.join("missing")).unwrap()),
         etcd,
     ] {
         assert_eq!(client.hash(0, D).await.unwrap(), expected);

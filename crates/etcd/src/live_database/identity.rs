@@ -6,9 +6,11 @@
 //! | Check | Excludes |
 //! |---|---|
 //! | The WAL beside the file has the member's IDs. | Another member, whose file may have had the same commits |
-//! | The file still has its name after the transaction has begun. | A file that a defragmentation has replaced |
 //! | The file has committed the transaction at the same time as the member. | A copy, and a database from the leader that the member has not opened yet |
 //! | The member has the file's last change. | A twin cluster: etcd derives its IDs from settings that many share |
+//!
+//! Every reader passes the first two checks. A scan or a hash omits the last one: it reads the volume beside its own member,
+//! and must also work if the last change is corrupt.
 
 use std::convert::Infallible;
 use std::fs::Metadata;
@@ -16,13 +18,13 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
+use druid_common::files::read_at::FileAt;
 use druid_etcd_format::bolt::{LastCommit, Reader, Row, WalkError};
 use druid_etcd_format::data_dir::ClusterId;
 use druid_etcd_format::mvcc::{KeyValue, RowKey, bucket};
 use druid_upgrade::etcd::member::MemberId;
 use thiserror::Error;
 
-use super::FileView;
 use crate::{Client, Keys, MemberStatus, RangeOptions};
 
 /// Why a file is not known to be the member's database.
@@ -30,8 +32,6 @@ use crate::{Client, Keys, MemberStatus, RangeOptions};
 pub enum OtherFile {
     #[error("member/wal is missing, or does not belong to member {0}")]
     Owner(MemberId),
-    #[error("the member has replaced this file")]
-    Replaced,
     #[error("the member does not write to this file")]
     Transaction,
     #[error("the member does not confirm the last change in this file")]
@@ -50,23 +50,34 @@ pub(super) fn require_owner(
     }
 }
 
-/// `named` is the file that has the database's name now.
-pub(super) fn require_same_file(opened: &Metadata, named: &Metadata) -> Result<(), OtherFile> {
-    if (opened.dev(), opened.ino()) == (named.dev(), named.ino()) {
-        Ok(())
-    } else {
-        Err(OtherFile::Replaced)
+/// The file that has the database's name at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FileState {
+    device_and_inode: (u64, u64),
+    commit: LastCommit,
+}
+
+impl FileState {
+    pub(super) fn new(metadata: &Metadata, commit: LastCommit) -> Self {
+        Self {
+            device_and_inode: (metadata.dev(), metadata.ino()),
+            commit,
+        }
     }
 }
 
-/// `before` and `after` are the file's last commits before the stream was requested, and after it has begun.
+/// `before` is from before the stream was requested, and `after` from after it has begun.
 pub(super) fn require_transaction(
     streamed: LastCommit,
-    before: LastCommit,
-    after: LastCommit,
+    before: FileState,
+    after: FileState,
 ) -> Result<(), OtherFile> {
-    let is_between = before.id < streamed.id && streamed.id < after.id;
-    if streamed == before || streamed == after || is_between {
+    // The commits of a file that has been replaced prove nothing about its successor.
+    let is_same_file = before.device_and_inode == after.device_and_inode;
+    let is_between = before.commit.id < streamed.id && streamed.id < after.commit.id;
+    let is_earlier_commit = is_same_file && (streamed == before.commit || is_between);
+
+    if streamed == after.commit || is_earlier_commit {
         Ok(())
     } else {
         Err(OtherFile::Transaction)
@@ -83,9 +94,7 @@ pub(super) struct LastChange {
 
 impl LastChange {
     /// Returns `None` if the last row is a revision bump, or if there is no row.
-    pub(super) fn read(
-        database: FileView,
-    ) -> Result<Option<Self>, WalkError<io::Error, Infallible>> {
+    pub(super) fn read(database: FileAt) -> Result<Option<Self>, WalkError<io::Error, Infallible>> {
         let mut reader = Reader::open(database)?;
         let Some(last_key) = reader.last_key(bucket::KEY)? else {
             return Ok(None);
@@ -134,8 +143,6 @@ impl LastChange {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::{self, File};
-
     use super::*;
 
     fn commit(id: u64) -> LastCommit {
@@ -146,9 +153,16 @@ mod tests {
         }
     }
 
+    fn file(inode: u64, id: u64) -> FileState {
+        FileState {
+            device_and_inode: (1, inode),
+            commit: commit(id),
+        }
+    }
+
     #[test]
     fn streamed_transaction_is_one_that_the_file_has_committed_meanwhile() {
-        let is_accepted = |streamed| require_transaction(streamed, commit(5), commit(7)).is_ok();
+        let is_accepted = |streamed| require_transaction(streamed, file(1, 5), file(1, 7)).is_ok();
         assert_eq!(
             [4, 5, 6, 7, 8].map(commit).map(is_accepted),
             [false, true, true, true, false]
@@ -162,15 +176,8 @@ mod tests {
     }
 
     #[test]
-    fn file_that_was_replaced_is_not_the_database() {
-        let dir = tempfile::tempdir().unwrap();
-        let (path, new) = (dir.path().join("db"), dir.path().join("db.tmp"));
-        let opened = File::create(&path).unwrap();
-        let check = || require_same_file(&opened.metadata().unwrap(), &path.metadata().unwrap());
-        assert_eq!(check(), Ok(()));
-
-        File::create(&new).unwrap();
-        fs::rename(new, &path).unwrap();
-        assert_eq!(check(), Err(OtherFile::Replaced));
+    fn file_that_has_replaced_another_must_be_at_the_streamed_transaction() {
+        let is_accepted = |streamed| require_transaction(streamed, file(1, 5), file(2, 7)).is_ok();
+        assert_eq!([5, 6, 7].map(commit).map(is_accepted), [false, false, true]);
     }
 }

@@ -4,38 +4,37 @@
 //! from the content of free pages, which etcd does not hold still either.
 //!
 //! etcd's stream consists of the transaction's meta pages and the rest of the file, up to the transaction's last page. The
-//! copy takes the meta pages from the stream, and the rest from a file that has passed the checks of [`identity`]. It ends
+//! copy takes the meta pages from the stream, and the rest from a file that has passed the checks of [`super::identity`]. It ends
 //! only after the transaction has proven to be still open.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use druid_common::cancellation::CancelOnDrop;
 use druid_common::files::read_at::FileAt;
-use druid_etcd_format::bolt::{self, LastCommit};
-use druid_etcd_format::snapshot_file::Extent;
-use tokio::task::spawn_blocking;
 
-use super::identity::{self, LastChange, OtherFile};
-use super::{FileError, FileView, LiveReadError, MIN_PAUSED_BYTES, Transaction};
+use super::identity::{LastChange, OtherFile};
+use super::transaction::{FileView, on_file};
+use super::{FileError, LiveReadError, MIN_PAUSED_BYTES, Transaction};
+use crate::Client;
 use crate::data_dir::DataDir;
 use crate::http::Calls;
-use crate::{Client, MemberStatus};
 
 const CHUNK_BYTES: u64 = 256 << 10;
+/// Without a transaction, etcd can reuse a page while it is read.
+const MAX_LAST_CHANGE_READS: usize = 3;
+/// The metrics are the only request on which a paused stream depends. They wait for a defragmentation only if a compaction
+/// has started at the same moment, and this timeout ends that deadlock.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct MemberFile {
     client: Client,
     transaction: Transaction,
     /// The member's snapshot streams before the transaction.
     streams_before: Calls,
-    path: PathBuf,
-    file: Arc<File>,
     /// The offset of the next chunk.
     position: u64,
     database_bytes: u64,
@@ -55,18 +54,9 @@ impl MemberFile {
             return Err(LiveReadError::TooSmall);
         }
 
-        let path = dir.database();
-        let file = open_own_database(dir, &status).await?;
+        require_last_change(client, &dir.database(), deadline).await?;
         let streams_before = snapshot_streams(client, deadline).await?;
-
-        let committed_before = last_commit(&file, &path).await?;
-        let transaction = Transaction::begin(client, deadline).await?;
-        let committed_after = last_commit(&file, &path).await?;
-
-        require_not_replaced(&file, &path).await?;
-        let streamed = bolt::last_commit(&transaction.head).map_err(LiveReadError::at(&path))?;
-        identity::require_transaction(streamed, committed_before, committed_after)
-            .map_err(other_file(&path))?;
+        let transaction = Transaction::begin(client, &status, dir, deadline).await?;
 
         // A defragmentation may have ended since the status.
         let database_bytes = transaction.database_bytes();
@@ -78,13 +68,10 @@ impl MemberFile {
             client: client.clone(),
             transaction,
             streams_before,
-            path,
-            file,
             position: 0,
             database_bytes,
             returned: VecDeque::new(),
         };
-        file.require_last_change().await?;
 
         // etcd 3.6.0 to 3.6.5 count the calls of only one client URL. The copy would then fail at its end.
         file.require_open_stream().await?;
@@ -102,7 +89,8 @@ impl MemberFile {
         } else if self.position < self.database_bytes {
             self.read_chunk().await?
         } else {
-            self.require_open_transaction().await?;
+            self.transaction.require_still_open().await?;
+            self.require_open_stream().await?;
             return Ok(None);
         };
 
@@ -111,12 +99,12 @@ impl MemberFile {
     }
 
     async fn read_chunk(&mut self) -> Result<Bytes, LiveReadError> {
-        let file = Arc::clone(&self.file);
+        let file = Arc::clone(&self.transaction.file);
         let offset = self.position;
         let length = usize::try_from(CHUNK_BYTES.min(self.database_bytes - offset));
         let mut buffer = self.unused_buffer();
 
-        let read = on_file(&self.path, move || {
+        let read = on_file(&self.transaction.path, move || {
             buffer.resize(length?, 0);
             file.read_exact_at(&mut buffer, offset)?;
             Ok(buffer.freeze())
@@ -133,14 +121,9 @@ impl MemberFile {
         dropped.map_or_default(BytesMut::from)
     }
 
-    pub(crate) async fn require_open_transaction(&mut self) -> Result<(), LiveReadError> {
-        self.transaction.require_still_open().await?;
-        self.require_open_stream().await
-    }
-
     /// A proxy can have buffered the rest of a stream that etcd has ended, which only etcd's metrics show.
     async fn require_open_stream(&self) -> Result<(), LiveReadError> {
-        let streams = snapshot_streams(&self.client, self.transaction.deadline).await?;
+        let streams = snapshot_streams(&self.client, METRICS_TIMEOUT).await?;
         if streams.show_open_call_since(self.streams_before) {
             Ok(())
         } else {
@@ -148,39 +131,14 @@ impl MemberFile {
         }
     }
 
-    /// Runs `read` on a blocking thread. Its result is valid if the transaction is still open afterwards.
+    /// Like [`Transaction::read`], also behind a proxy.
     pub(crate) async fn read<T: Send + 'static>(
-        &self,
+        &mut self,
         read: impl FnOnce(FileView) -> Result<T, FileError> + Send + 'static,
     ) -> Result<T, LiveReadError> {
-        let awaited = CancelOnDrop::default();
-        let cancellation = awaited.token();
-        let head = self.transaction.head.clone();
-        let file = Arc::clone(&self.file);
-
-        on_file(&self.path, move || {
-            let file = FileAt::new(file.try_clone()?)?;
-            read(FileView {
-                head,
-                file,
-                cancellation,
-            })
-        })
-        .await
-    }
-
-    async fn require_last_change(&self) -> Result<(), LiveReadError> {
-        let read = self.read(|database| Ok(LastChange::read(database)?));
-        let Some(change) = read.await? else {
-            return Ok(());
-        };
-
-        let deadline = self.transaction.deadline;
-        if change.is_on_member(&self.client, deadline).await {
-            Ok(())
-        } else {
-            Err(other_file(&self.path)(OtherFile::LastChange))
-        }
+        let result = self.transaction.read(read).await?;
+        self.require_open_stream().await?;
+        Ok(result)
     }
 }
 
@@ -202,55 +160,28 @@ impl MemberFile {
     }
 }
 
-async fn open_own_database(
-    dir: &DataDir,
-    status: &MemberStatus,
-) -> Result<Arc<File>, LiveReadError> {
-    let path = dir.database();
-    let dir = dir.clone();
-    let open = move || Ok((File::open(dir.database())?, dir.owner()?));
-
-    let (file, owner) = on_file(&path, open).await?;
-    identity::require_owner(owner, status).map_err(other_file(&path))?;
-    Ok(Arc::new(file))
+/// Runs before the stream starts, because the member answers no read while a defragmentation waits for a stream.
+async fn require_last_change(
+    client: &Client,
+    path: &Path,
+    deadline: Duration,
+) -> Result<(), LiveReadError> {
+    for _ in 0..MAX_LAST_CHANGE_READS {
+        let name = path.to_owned();
+        let read = on_file(path, move || Ok(LastChange::read(FileAt::open(&name)?)));
+        let is_confirmed = match read.await? {
+            Ok(Some(change)) => change.is_on_member(client, deadline).await,
+            Ok(None) => true,
+            Err(_) => false,
+        };
+        if is_confirmed {
+            return Ok(());
+        }
+    }
+    Err(LiveReadError::other_file(path)(OtherFile::LastChange))
 }
 
 async fn snapshot_streams(client: &Client, deadline: Duration) -> Result<Calls, LiveReadError> {
     let streams = client.http.calls(&["Snapshot"], deadline).await;
     streams.map_err(LiveReadError::NoMetrics)
-}
-
-/// A defragmentation cannot replace the file during a transaction, but it can just before.
-async fn require_not_replaced(file: &Arc<File>, path: &Path) -> Result<(), LiveReadError> {
-    let (file, name) = (Arc::clone(file), path.to_owned());
-    let both = move || Ok((file.metadata()?, name.metadata()?));
-
-    let (opened, named) = on_file(path, both).await?;
-    identity::require_same_file(&opened, &named).map_err(other_file(path))
-}
-
-/// A meta page that etcd is writing has an invalid checksum, so the other one counts.
-async fn last_commit(file: &Arc<File>, path: &Path) -> Result<LastCommit, LiveReadError> {
-    let file = Arc::clone(file);
-    on_file(path, move || {
-        let mut head = vec![0; Extent::HEAD];
-        file.read_exact_at(&mut head, 0)?;
-        Ok(bolt::last_commit(&head)?)
-    })
-    .await
-}
-
-/// Runs `work` on a blocking thread.
-async fn on_file<T: Send + 'static>(
-    path: &Path,
-    work: impl FnOnce() -> Result<T, FileError> + Send + 'static,
-) -> Result<T, LiveReadError> {
-    spawn_blocking(work).await?.map_err(LiveReadError::at(path))
-}
-
-fn other_file(path: &Path) -> impl Fn(OtherFile) -> LiveReadError {
-    move |reason| LiveReadError::OtherFile {
-        path: path.to_owned(),
-        reason,
-    }
 }
