@@ -1,7 +1,10 @@
-//! Streams a [full snapshot](druid_etcd::full_snapshot) to the backup store, hashing and compressing it in transit. Uses no
-//! disk space and little memory.
+//! Streams a [full snapshot](druid_etcd::full_snapshot) to the backup store, hashing and compressing it in transit. Uses
+//! little memory, and disk space only for a [`scan`].
+
+pub mod scan;
 
 use std::io::{self, Write as _};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +30,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
+use self::scan::{ScanError, SnapshotScan};
 use super::meter::{Channel, Meter};
 
 #[derive(Clone, Debug)]
@@ -48,6 +52,8 @@ pub struct Request {
     pub skip_at_revision: Option<Revision>,
     /// A revision that the member is known to have lost. The snapshot fails if it would no longer show that loss.
     pub missing_revision: Option<Revision>,
+    /// If set, the snapshot is scanned in this directory. It is stored whatever the scan finds.
+    pub scan_directory: Option<PathBuf>,
     /// `--etcd-snapshot-timeout`. The size of the database extends it.
     pub timeout: Duration,
     pub progress: Channel,
@@ -80,6 +86,8 @@ pub enum FullError {
          snapshots continue; run kubectl druid doctor to repair the member"
     )]
     HidesLoss(Revision),
+    #[error("{object} is stored, but {source}")]
+    Scan { object: Box<Key>, source: ScanError },
     #[error("the full snapshot was canceled")]
     Cancelled,
 }
@@ -98,6 +106,7 @@ impl FullError {
             | Self::Digest { .. }
             | Self::Short { .. }
             | Self::TimedOut(_)
+            | Self::Scan { .. }
             | Self::HidesLoss(_) => Failure::Etcd,
             Self::Store(_) => Failure::Store,
             Self::Pack(_) => Failure::Disk,
@@ -154,7 +163,16 @@ pub async fn take(
         events,
         until,
     };
-    let bytes = upload.run(snapshot, store, &key, cancel).await?;
+    let (bytes, scan) = upload.run(snapshot, store, &key, cancel).await?;
+
+    if let Some(scan) = scan {
+        let scanned = spawn_blocking(|| scan.finish()).await;
+        let scanned = scanned.map_err(|panic| FullError::Pack(io::Error::other(panic)))?;
+        scanned.map_err(|source| FullError::Scan {
+            object: Box::new(key.clone()),
+            source,
+        })?;
+    }
     Ok(Some(Object {
         key,
         bytes: Some(bytes),
@@ -220,14 +238,15 @@ struct Upload<'a> {
 }
 
 impl Upload<'_> {
-    /// Runs three stages concurrently: reading the snapshot, compression on a blocking thread, and the upload.
+    /// Runs three stages concurrently: reading the snapshot, compression on a blocking thread, and the upload. Returns the
+    /// stored size, and the scan, which has every chunk by then.
     async fn run(
         &self,
         snapshot: FullSnapshot,
         store: &Arc<dyn Store>,
         key: &Key,
         cancel: oneshot::Receiver<()>,
-    ) -> Result<u64, FullError> {
+    ) -> Result<(u64, Option<SnapshotScan>), FullError> {
         let request = self.request;
         let total = snapshot.database_bytes();
         let allowance = read_allowance(total);
@@ -239,7 +258,9 @@ impl Upload<'_> {
         let packing = (request.packing, request.threads);
         let checksum = snapshot.checksum();
         let endpoint = self.client.endpoint().to_string();
-        let work = spawn_blocking(move || pack(received, packing, checksum, sink, endpoint));
+        let scan_directory = request.scan_directory.as_deref();
+        let scan = scan_directory.map(|directory| SnapshotScan::new(directory, total));
+        let work = spawn_blocking(move || pack(received, packing, checksum, scan, sink, endpoint));
         let key = key.to_string();
         let put = store.put(&key, body);
 
@@ -267,9 +288,9 @@ impl Upload<'_> {
             .map_err(|_| FullError::TimedOut(timeout))?;
         let packed = packed.map_err(|it| FullError::Pack(io::Error::other(it)))?;
         match (fed, packed, written) {
-            (Ok(()), Ok(()), Ok(written)) => Ok(written),
+            (Ok(()), Ok(scan), Ok(written)) => Ok((written, scan)),
             // A failed upload also breaks the compressor, so the store's error is the cause.
-            (Ok(()), Ok(()) | Err(FullError::Pack(_)), Err(error)) => Err(error.into()),
+            (Ok(()), Ok(_) | Err(FullError::Pack(_)), Err(error)) => Err(error.into()),
             (Err(error), _, _) | (Ok(()), Err(error), _) => Err(error),
         }
     }
@@ -316,9 +337,10 @@ fn pack(
     mut chunks: mpsc::Receiver<Chunk>,
     (packing, threads): (Packing, usize),
     mut checksum: Checksum,
+    mut scan: Option<SnapshotScan>,
     sink: Sink,
     endpoint: String,
-) -> Result<(), FullError> {
+) -> Result<Option<SnapshotScan>, FullError> {
     let mut packer = Packer::new(packing, threads, sink).map_err(FullError::Pack)?;
     loop {
         let chunk = match chunks.blocking_recv() {
@@ -328,6 +350,9 @@ fn pack(
         };
         packer.write_all(&chunk).map_err(FullError::Pack)?;
         checksum.feed(&chunk);
+        if let Some(scan) = &mut scan {
+            scan.feed(&chunk);
+        }
     }
 
     let ending = checksum.finish().map_err(|damage| {
@@ -340,5 +365,6 @@ fn pack(
     packer.write_all(&ending).map_err(FullError::Pack)?;
 
     let sink = packer.finish().map_err(FullError::Pack)?;
-    sink.end().map_err(FullError::Pack)
+    sink.end().map_err(FullError::Pack)?;
+    Ok(scan)
 }

@@ -16,7 +16,7 @@ pub mod fingerprint;
 pub mod fork;
 pub(crate) mod integrity;
 pub(crate) mod keyspace;
-mod outline;
+pub(crate) mod outline;
 mod output;
 mod pipeline;
 mod prefetch;

@@ -66,6 +66,7 @@ impl SnapshotterOptions {
             is_final: false,
             skip_at_revision: None,
             missing_revision: None,
+            scan_directory: None,
             timeout: self.snapshot_timeout,
             progress: Channel::Log,
         }

@@ -1,5 +1,7 @@
 //! `druid snapshot` with members that are down, wrong credentials and a store that fails.
 
+use test_support::damage::Damage;
+
 use super::*;
 
 pub(crate) fn enable_auth(url: &str) {
@@ -36,6 +38,32 @@ fn wrong_credentials_fail_at_once_in_every_mode() {
             "{text}"
         );
     }
+}
+
+#[test]
+fn single_snapshot_of_a_corrupt_database_is_kept_and_fails() {
+    let live = Live::start(Release::V3_5_27);
+    live.once("full");
+    let last = gateway::put(live.url(), "last", b"value");
+
+    // The scan is no reason to lose the snapshot.
+    let unscanned = ["--once=full", "--snapstore-temp-directory=/dev/null/scan"];
+    refused(
+        &mut live.snapshot(&unscanned),
+        "is stored, but it cannot be scanned",
+    );
+    assert!(covers(&live, last));
+
+    Damage::Record.apply(&live.etcd.nodes[0].data.join("member/snap/db"));
+    let last = gateway::put(live.url(), "last", b"value");
+    let piped = druid(&["snapshot", "-", "--once=full", "--endpoints", live.url()]);
+    for mut command in [live.snapshot(&["--once=full"]), piped] {
+        let output = command.output().unwrap();
+        let text = stderr(&output);
+        assert_eq!(output.status.code(), Some(2), "{text}");
+        assert!(text.contains("database is corrupt"), "{text}");
+    }
+    assert!(covers(&live, last));
 }
 
 #[test]

@@ -26,11 +26,14 @@ use thiserror::Error;
 use tokio::task::JoinHandle;
 
 use super::output::{self, Format};
+use crate::full::FullError;
+use crate::full::scan::ScanError;
 use crate::snapshot_args::{SnapshotArgs, SnapshotArgsError};
 use crate::snapshots::{OnceError, SnapshotterHandle, SnapshotterOptions};
 use mode::{Mode, Specified};
 
 const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:2379";
+const EXIT_CORRUPT: u8 = 2;
 /// Timeout for the last upload after a signal.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -39,11 +42,11 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
 /// Without --once, takes full snapshots on --schedule and delta snapshots in between, deletes expired snapshots, and
 /// uploads pending changes on SIGTERM. Only one process may write to a backup store at a time.
 ///
-/// --once full also works on a member that has lost quorum. With - as STORE, it writes the snapshot to standard output,
-/// uncompressed unless a compression flag is specified.
+/// --once full scans the snapshot for corruption, and also works on a member that has lost quorum. With - as STORE, it writes
+/// the snapshot to standard output, uncompressed unless a compression flag is specified.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Exit codes: 0 everything that was captured is stored, 1 failure.
+Exit codes: 0 everything that was captured is stored, 1 failure, 2 --once full stored a corrupt database.
 
 Examples:
   druid snapshot --once full /backups/etcd-main --endpoints http://127.0.0.1:2379
@@ -128,6 +131,8 @@ enum Error {
     Full(#[from] OnceError),
     #[error("the snapshot on standard output is incomplete: {0}")]
     Pipe(#[from] pipe::PipeError),
+    #[error("the snapshot on standard output is complete, but {0}")]
+    PipeScan(ScanError),
     #[error("the backup is incomplete: {0}")]
     Incomplete(String),
     #[error("{0}")]
@@ -157,16 +162,29 @@ pub async fn run(args: Args) -> ExitCode {
 }
 
 async fn exit_code(args: &Args) -> ExitCode {
-    if let Err(error) = Box::pin(back_up(args)).await {
-        let failure = output::fail("snapshot", &error);
-        let is_usage = matches!(error, Error::Usage(_) | Error::Settings(_));
-        return if is_usage {
-            druid_common::exit::USAGE.into()
-        } else {
-            failure
-        };
+    let Err(error) = Box::pin(back_up(args)).await else {
+        return ExitCode::SUCCESS;
+    };
+
+    let failure = output::fail("snapshot", &error);
+    if matches!(error, Error::Usage(_) | Error::Settings(_)) {
+        druid_common::exit::USAGE.into()
+    } else if error.is_corruption() {
+        EXIT_CORRUPT.into()
+    } else {
+        failure
     }
-    ExitCode::SUCCESS
+}
+
+impl Error {
+    fn is_corruption(&self) -> bool {
+        let (Self::PipeScan(source) | Self::Full(OnceError::Full(FullError::Scan { source, .. }))) =
+            self
+        else {
+            return false;
+        };
+        matches!(source, ScanError::Corrupt(_))
+    }
 }
 
 async fn back_up(args: &Args) -> Result<(), Error> {

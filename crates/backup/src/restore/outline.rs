@@ -9,15 +9,15 @@ use druid_etcd_format::bolt::{self, Outline, OutlineWriter};
 
 use super::spare_space::spare_bytes;
 
-pub(super) type StoredOutline = Outline<FileAt<Scratch>>;
+pub(crate) type StoredOutline = Outline<FileAt<Scratch>>;
 
-pub(super) struct OutlineSpool {
+pub(crate) struct OutlineSpool {
     writer: OutlineWriter,
     scratch: Scratch,
 }
 
 impl OutlineSpool {
-    pub(super) fn new(writer: OutlineWriter, directory: &Path, volume: Volume) -> io::Result<Self> {
+    pub(crate) fn new(writer: OutlineWriter, directory: &Path, volume: Volume) -> io::Result<Self> {
         let scratch = Scratch::new(directory, volume)?;
         Ok(Self { writer, scratch })
     }
@@ -40,11 +40,11 @@ impl OutlineSpool {
         Self::new(writer, directory, volume).map(Some)
     }
 
-    pub(super) fn feed(&mut self, piece: &[u8]) -> io::Result<()> {
+    pub(crate) fn feed(&mut self, piece: &[u8]) -> io::Result<()> {
         self.scratch.append(&self.writer.feed(piece))
     }
 
-    pub(super) fn finish(self) -> io::Result<StoredOutline> {
+    pub(crate) fn finish(self) -> io::Result<StoredOutline> {
         Ok(self.writer.finish(FileAt::new(self.scratch)?))
     }
 }

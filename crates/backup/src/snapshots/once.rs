@@ -22,7 +22,7 @@ pub(crate) enum OnceError {
     Full(#[from] FullError),
 }
 
-/// Takes a full snapshot, also from a member that has lost quorum.
+/// Takes and scans a full snapshot, also from a member that has lost quorum.
 pub(crate) async fn full_once(
     options: &SnapshotterOptions,
     client: &Client,
@@ -41,6 +41,7 @@ pub(crate) async fn full_once(
         is_final,
         has_quorum: cluster.has_quorum,
         progress: Channel::Stderr,
+        scan_directory: Some(options.temporary.clone()),
         ..options.full_request(&listing)
     };
     // Dropping the sender would cancel the snapshot.

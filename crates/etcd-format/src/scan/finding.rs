@@ -211,6 +211,8 @@ impl Finding {
 pub struct Findings {
     kept: Vec<Finding>,
     total: u64,
+    /// Whether revisions are missing from a database that was never compacted.
+    has_uncompacted_gap: bool,
 }
 
 impl Findings {
@@ -221,6 +223,12 @@ impl Findings {
         if is_new_kind || self.kept.len() < MAX_SIMILAR_FINDINGS {
             self.kept.push(finding);
         }
+    }
+
+    /// `compacted` is the compaction revision of the database.
+    pub(super) fn add_gap(&mut self, first: Revision, last: Revision, compacted: Revision) {
+        self.has_uncompacted_gap = compacted == Revision::FIRST;
+        self.add(Finding::missing_revisions(first, last));
     }
 
     pub(super) fn extend(&mut self, finding: Option<Finding>) {
@@ -260,6 +268,13 @@ impl Findings {
             .any(|finding| finding.restore == RestoreImpact::Incomplete)
     }
 
+    /// Returns whether `etcdctl migrate` of etcd 3.4 explains all findings. It stores each key at its index in the v2 store,
+    /// which leaves gaps that look like lost rows until the first compaction.
+    pub fn may_be_migration(&self) -> bool {
+        let is_gap = |finding: &Finding| matches!(finding.defect, Defect::MissingRevisions { .. });
+        self.has_uncompacted_gap && self.iter().all(is_gap)
+    }
+
     /// Returns a missing revision. A later scan finds a gap until etcd has compacted at least this revision.
     pub fn missing_revision(&self) -> Option<Revision> {
         let gap_ends = self.iter().filter_map(|finding| match finding.defect {
@@ -281,9 +296,15 @@ impl fmt::Display for Findings {
             .collect();
         f.write_str(&shown.join("; "))?;
 
-        match self.total - shown.len() as u64 {
-            0 => Ok(()),
-            more => write!(f, "; and {more} more"),
+        let more = self.total - shown.len() as u64;
+        if more > 0 {
+            write!(f, "; and {more} more")?;
         }
+        if self.may_be_migration() {
+            f.write_str(
+                "; only if `etcdctl migrate` created this database, nothing is lost, and `etcdctl compact` removes the gaps",
+            )?;
+        }
+        Ok(())
     }
 }

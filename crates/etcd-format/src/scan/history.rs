@@ -54,7 +54,7 @@ impl History {
         }
 
         if follows_gap && let Some(last) = Revision::new(key.main().get() - 1) {
-            findings.add(Finding::missing_revisions(expected, last));
+            findings.add_gap(expected, last, compacted);
         }
         findings.extend(check_record(key, row.value));
     }

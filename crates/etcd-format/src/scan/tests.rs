@@ -137,7 +137,10 @@ fn gap_counts_only_above_both_compaction_markers() {
             .scan()
             .findings;
 
-        assert_eq!(findings.to_string(), expected);
+        let text = findings.to_string();
+        let (gaps, migration) = text.split_once("; only if ").unwrap_or((&text, ""));
+        assert_eq!(gaps, expected);
+        assert_eq!(migration.contains("etcdctl migrate"), finished == 0);
         assert_eq!(
             findings.missing_revision().map(Revision::get),
             (!expected.is_empty()).then_some(7)

@@ -190,6 +190,7 @@ impl Snapshots {
         let SnapshotSource { client, data_dir } = member.await.map_err(TakeError::NoMember)?;
         let request = full::Request {
             missing_revision: None,
+            scan_directory: None,
             prefix: prefix(name)?,
             timeline: Timeline::INITIAL,
             previous: None,

@@ -64,7 +64,6 @@ fn unused_when(flag: &str, mode: Mode, args: &SnapshotArgs) -> Option<&'static s
         | "store-sse-kms-key-id"
         | "max-parallel-chunk-uploads"
         | "min-chunk-size"
-        | "snapstore-temp-directory"
             if mode == Mode::Pipe =>
         {
             "on a snapshot to standard output"

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use super::endpoints::{first_with_quorum, newest_survivor};
 use super::{Args, Error};
 use crate::full::activity;
+use crate::full::scan::SnapshotScan;
 use crate::meter::{Channel, Meter};
 
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,10 +53,14 @@ pub(super) async fn run(args: &Args, clients: &[Client]) -> Result<(), Error> {
         .as_fd()
         .try_clone_to_owned()
         .map_err(PipeError::from)?;
-    let copying = spawn_blocking(move || copy(snapshot, packing, keyring.as_deref(), out.into()));
+    let mut scan = SnapshotScan::new(args.store.temporary(), snapshot.database_bytes());
+    let copying = spawn_blocking(move || {
+        copy(snapshot, &mut scan, packing, keyring.as_deref(), out.into())?;
+        scan.finish().map_err(Error::PipeScan)
+    });
     let within = args.snapshots.etcd_snapshot_timeout.0;
     match timeout(within, copying).await {
-        Ok(copied) => Ok(copied??),
+        Ok(copied) => copied?,
         Err(_) => Err(Error::TimedOut {
             within,
             last_failure: String::new(),
@@ -65,15 +70,20 @@ pub(super) async fn run(args: &Args, clients: &[Client]) -> Result<(), Error> {
 
 fn copy(
     snapshot: FullSnapshot,
+    scan: &mut SnapshotScan,
     packing: Packing,
     keyring: Option<&Keyring>,
     out: File,
 ) -> Result<(), PipeError> {
     let out = match keyring {
-        Some(keyring) => {
-            pack(snapshot, packing, format::encrypt(keyring, "-", None, out)?)?.finish()?
-        }
-        None => pack(snapshot, packing, out)?,
+        Some(keyring) => pack(
+            snapshot,
+            scan,
+            packing,
+            format::encrypt(keyring, "-", None, out)?,
+        )?
+        .finish()?,
+        None => pack(snapshot, scan, packing, out)?,
     };
     if out.metadata()?.is_file() {
         out.sync_all()?;
@@ -81,7 +91,12 @@ fn copy(
     Ok(())
 }
 
-fn pack<W: Write>(mut snapshot: FullSnapshot, packing: Packing, out: W) -> Result<W, PipeError> {
+fn pack<W: Write>(
+    mut snapshot: FullSnapshot,
+    scan: &mut SnapshotScan,
+    packing: Packing,
+    out: W,
+) -> Result<W, PipeError> {
     let mut packer = Packer::new(packing, compression_threads(), out)?;
     let mut checksum = snapshot.checksum();
     let meter = Meter::new(Channel::Stderr);
@@ -89,6 +104,7 @@ fn pack<W: Write>(mut snapshot: FullSnapshot, packing: Packing, out: W) -> Resul
 
     while let Some(chunk) = Handle::current().block_on(snapshot.next())? {
         checksum.feed(&chunk);
+        scan.feed(&chunk);
         packer.write_all(&chunk)?;
         meter.add(chunk.len() as u64);
     }
