@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_backup_core::access::Access;
+use druid_backup_core::auth::AuthState;
 use druid_backup_core::leftovers::Parts;
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::names::{Key, Prefix};
@@ -142,6 +143,11 @@ enum Order {
         within: Duration,
         answer: oneshot::Sender<Answer>,
     },
+    /// Asks whether the newest full snapshot lacks these users and roles.
+    CompareAuth {
+        auth: AuthState,
+        has_changed: oneshot::Sender<bool>,
+    },
     Stop {
         within: Duration,
     },
@@ -193,6 +199,17 @@ impl SnapshotterHandle {
     /// Requests a full snapshot with a timeout.
     pub async fn full(&self, is_final: bool, within: Duration) -> Answer {
         self.ask(RequestedSnapshot::Full { is_final }, within).await
+    }
+
+    /// Requests a full snapshot unless the newest one has the users and roles of `auth`. Audits notice a change only later.
+    pub(crate) async fn store_users(&self, auth: AuthState, within: Duration) -> Answer {
+        let (has_changed, compared) = oneshot::channel();
+        self.order(Order::CompareAuth { auth, has_changed }).await;
+        match compared.await {
+            Ok(true) => self.full(false, within).await,
+            Ok(false) => Answer::Nothing,
+            Err(_) => Answer::Refused(Denial::Stopping),
+        }
     }
 
     /// Requests a delta snapshot with a timeout.

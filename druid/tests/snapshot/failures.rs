@@ -77,6 +77,27 @@ fn shutdown_without_a_backup_is_a_failure() {
 }
 
 #[test]
+fn change_of_users_just_before_the_shutdown_is_stored() {
+    let live = empty(1);
+    let running = live.running(&["--delta-snapshot-period=1h"]);
+    until("there is a base", || {
+        running.log().contains("full snapshot taken")
+    });
+
+    let user = json!({"name": "app", "password": "secret"});
+    gateway::call(live.url(), "/v3/auth/user/add", &user);
+    running.stop();
+
+    let restored = restored(&live.store(), Release::V3_5_27);
+    let users = gateway::call(
+        &restored.nodes[0].client_url,
+        "/v3/auth/user/list",
+        &json!({}),
+    );
+    assert_eq!(users["users"], json!(["app"]));
+}
+
+#[test]
 fn shutdown_after_losing_access_is_a_failure() {
     let live = empty(1);
     let running = live.running(&["--delta-snapshot-period=1h"]);

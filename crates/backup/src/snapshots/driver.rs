@@ -273,6 +273,11 @@ impl Driver {
                     deadline,
                 }
             }
+            Order::CompareAuth { auth, has_changed } => {
+                // The requester may be gone.
+                let _ = has_changed.send(self.has_auth_changed(auth));
+                return None;
+            }
             Order::Stop { within } => Event::Stop {
                 deadline: now().saturating_add(within).ok()?,
             },

@@ -3,16 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_backup_core::snapshotter::Answer;
 use druid_etcd::Client;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use super::endpoints::first_with_quorum;
+use super::endpoints::{PROBE_TIMEOUT, first_with_quorum};
 use super::{Args, Error, metrics, stop};
-use crate::snapshots::{self, Leadership};
+use crate::snapshots::{self, Leadership, SnapshotterHandle};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Together with the rest of the shutdown, this stays within the 90 seconds that systemd allows by default.
+const USERS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// `clients` must not be empty.
 pub(super) async fn run(args: &Args, clients: Vec<Client>) -> Result<(), Error> {
@@ -34,7 +37,7 @@ pub(super) async fn run(args: &Args, clients: Vec<Client>) -> Result<(), Error> 
         tokio::spawn(fail_over(clients.clone(), selection));
     }
     let etcd = Arc::new(move || selected.borrow().clone());
-    let (handle, mut task) = snapshots::start(options, etcd, location.store);
+    let (handle, mut task) = snapshots::start(options, etcd.clone(), location.store);
     if let Some(address) = args.metrics_address {
         let listener = TcpListener::bind(address)
             .await
@@ -53,7 +56,9 @@ pub(super) async fn run(args: &Args, clients: Vec<Client>) -> Result<(), Error> 
     }
     tracing::info!("received shutdown signal");
     let was_healthy = handle.state().borrow().health.is_healthy();
+    let stored_users = store_users(&handle, &etcd()).await;
     stop(&handle, task).await?;
+    stored_users?;
     // The snapshotter knows nothing of the writes since it lost access. An etcd that has only just stopped, as during a
     // shutdown of the host, is no failure.
     match first_with_quorum(&clients).await {
@@ -61,6 +66,20 @@ pub(super) async fn run(args: &Args, clients: Vec<Client>) -> Result<(), Error> 
             "the latest changes could not be read: {error}"
         ))),
         Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Deltas do not contain users and roles, so a change since the last audit needs a full snapshot.
+async fn store_users(handle: &SnapshotterHandle, client: &Client) -> Result<(), Error> {
+    // The caller decides whether an etcd that does not respond is a failure.
+    let Ok(Some(auth)) = client.auth_state(PROBE_TIMEOUT).await else {
+        return Ok(());
+    };
+    match handle.store_users(auth, USERS_TIMEOUT).await {
+        Answer::Taken(_) | Answer::Nothing => Ok(()),
+        Answer::Refused(denial) => Err(Error::Incomplete(format!(
+            "a change of users or roles was not stored ({denial}); run `druid snapshot --once full`"
+        ))),
     }
 }
 

@@ -284,10 +284,13 @@ impl Driver {
 
     /// Deltas do not contain users and roles, so only a full snapshot can store their changes.
     fn require_full_if_auth_changed(&mut self, auth: Option<AuthState>) {
-        let stored = self.stored_auth.unwrap_or(AuthState::UNUSED);
-        if auth.is_some_and(|auth| auth.differs_from(stored)) {
+        if auth.is_some_and(|auth| self.has_auth_changed(auth)) {
             self.require_full(FullSnapshotReason::AuthChanged);
         }
+    }
+
+    pub(super) fn has_auth_changed(&self, auth: AuthState) -> bool {
+        auth.differs_from(self.stored_auth.unwrap_or(AuthState::UNUSED))
     }
 
     /// Replaces a chain whose `outdated` snapshot does not match the encryption keys. With a wrong clock, that snapshot can
