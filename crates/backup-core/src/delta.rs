@@ -55,6 +55,16 @@ pub enum Change<'a> {
     Delete,
 }
 
+impl Change<'_> {
+    /// Returns the new value, which is empty for a deletion.
+    fn value(&self) -> &[u8] {
+        match self {
+            Self::Put { value, .. } => value,
+            Self::Delete => &[],
+        }
+    }
+}
+
 /// The revision range of an intact delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Summary {
@@ -110,6 +120,9 @@ pub enum DeltaDamage {
         at: u64,
         limit: usize,
     },
+    /// A writer was given an event that no reader would accept.
+    #[error("revision {revision} has a value that is too large for a delta snapshot")]
+    Oversized { revision: Revision },
     #[error("revision {found} comes after {after}: events are missing or out of order")]
     Disorder { after: Revision, found: Revision },
     /// Writers never produce an empty array.

@@ -205,6 +205,8 @@ pub enum WatchEnd {
         /// The revision that arrived instead.
         found: Revision,
     },
+    /// This revision has an event that no delta can hold.
+    Oversized(Revision),
     /// etcd now reports different events for the last observed revision.
     OtherHistory,
     /// The result of [`Action::EndWatch`].

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_backup_core::delta::Encoder;
 use druid_backup_core::history::{Fingerprint, History};
 use druid_backup_core::origin::Origin;
 use druid_backup_core::snapshotter::{Spool as Spooled, WatchEnd};
@@ -175,7 +176,7 @@ impl CaptureTask {
                 batch = batch => batch,
             };
             match batch {
-                Ok(batch) => self.spool(batch.events).await,
+                Ok(batch) => self.receive(batch.events).await,
                 Err(error) if matches!(error.kind, Kind::DeadlineExceeded(_)) => {}
                 Err(error) => self.ended(&error).await,
             }
@@ -316,6 +317,21 @@ impl CaptureTask {
         let _ = self.event_sender.send((self.number, event)).await;
     }
 
+    /// Spools the events up to the first revision that no delta can hold, and ends the watch there.
+    async fn receive(&mut self, mut events: Vec<Change>) {
+        let oversized = events.iter().find(|event| !fits_in_delta(event));
+        let Some(revision) = oversized.and_then(|event| Revision::new(event.mod_revision())) else {
+            return self.spool(events).await;
+        };
+
+        events.retain(|event| event.mod_revision() < revision.get());
+        self.spool(events).await;
+        if self.watch.take().is_some() {
+            self.send_event(CaptureEvent::Ended(WatchEnd::Oversized(revision)))
+                .await;
+        }
+    }
+
     /// Appends events, and seals at the split revision so that no delta spans it.
     async fn spool(&mut self, mut events: Vec<Change>) {
         if events.is_empty() {
@@ -409,6 +425,13 @@ impl CaptureTask {
                 None
             }
         }
+    }
+}
+
+fn fits_in_delta(event: &Change) -> bool {
+    match event {
+        Change::Put(kv) => Encoder::fits(&kv.key, &kv.value),
+        Change::Delete { key, .. } => Encoder::fits(key, &[]),
     }
 }
 

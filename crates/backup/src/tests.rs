@@ -464,6 +464,32 @@ async fn chain_is_extended_only_by_the_same_history() {
     assert!(chain.base.key.name.last().get() >= last - 1, "{chain:?}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn value_that_no_delta_can_hold_goes_into_a_full_snapshot() {
+    let flags = ["--max-request-bytes=33554432".to_owned()];
+    let cluster = Cluster::start_with(&[Release::V3_5_27], "http", &flags);
+    let fixture = Fixture::on(cluster, tempfile::tempdir().unwrap(), |_| {}).await;
+    fixture.based().await;
+
+    let pairs = [
+        (b"small".to_vec(), Vec::new()),
+        (b"large".to_vec(), vec![0; 25 << 20]),
+    ];
+    fixture.etcd.txn_put(&pairs, TIMEOUT).await.unwrap();
+    let large = fixture.etcd.revision(D).await.unwrap();
+    let mut state = fixture.handle.state();
+    let stored = state.wait_for(|it| it.covered >= Revision::new(large));
+    drop(tokio::time::timeout(TIMEOUT, stored).await.unwrap());
+    put(&fixture.etcd, "after", "1").await;
+
+    let (_cluster, root, listing) = fixture.stop().await;
+    assert_eq!(listing.newest().unwrap().from.get(), large);
+    assert_eq!(
+        Vec::from_iter(replay(&root, &listing).into_keys()),
+        [b"after"]
+    );
+}
+
 mod timing {
     use super::*;
 

@@ -6,7 +6,10 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use druid_util::sha256::Sha256;
 
-use super::{Change, DeltaDamage, Event, Sequence, Summary};
+use super::{Change, Decoder, DeltaDamage, Event, Sequence, Summary};
+
+/// More than an element has apart from its key and its value.
+const MAX_FIELD_BYTES: usize = 1024;
 
 /// Encodes events exactly as Go does, without retaining them.
 #[derive(Clone, Debug, Default)]
@@ -21,8 +24,20 @@ impl Encoder {
         Self::default()
     }
 
-    /// Appends an event of the current or the next revision. Any other event is rejected without side effects.
+    /// Returns whether the [`Decoder`] accepts an event with this key and value. Only a full snapshot can store a larger one.
+    pub fn fits(key: &[u8], value: &[u8]) -> bool {
+        let encoded_bytes = |bytes: &[u8]| bytes.len().div_ceil(3) * 4;
+        encoded_bytes(key) + encoded_bytes(value) + MAX_FIELD_BYTES <= Decoder::LIMIT
+    }
+
+    /// Appends an event of the current or the next revision that [fits](Self::fits). Any other event is rejected without side
+    /// effects.
     pub fn push(&mut self, event: &Event<'_>, out: &mut Vec<u8>) -> Result<(), DeltaDamage> {
+        if !Self::fits(event.key, event.change.value()) {
+            let revision = event.revision;
+            return Err(DeltaDamage::Oversized { revision });
+        }
+
         let first = self.sequence.0.is_none();
         self.sequence.admit(event.revision)?;
         self.text.clear();

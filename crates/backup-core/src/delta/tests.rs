@@ -436,3 +436,32 @@ proptest! {
         let _ = decode(&sealed(&format!("[{{{text}")), piece, 64);
     }
 }
+
+#[test]
+fn decoder_accepts_the_largest_event_that_the_encoder_does() {
+    let value = vec![0; Decoder::LIMIT / 4 * 3];
+    let fits = |bytes: &usize| Encoder::fits(b"key", &value[..*bytes]);
+    let largest = (0..value.len()).rev().find(fits).unwrap();
+    let event = |bytes: usize| Event {
+        key: b"key",
+        revision: rev(i64::MAX - 1),
+        change: Change::Put {
+            created: rev(i64::MAX - 1),
+            version: i64::MAX,
+            value: &value[..bytes],
+            lease: i64::MIN,
+            lease_ttl: Some(i64::MAX),
+        },
+        time: Timestamp::MAX,
+        is_late: true,
+    };
+
+    let (mut encoder, mut delta) = (Encoder::new(), Vec::new());
+    let refused = encoder.push(&event(largest + 1), &mut delta);
+    assert!(matches!(refused, Err(DeltaDamage::Oversized { .. })));
+    encoder.push(&event(largest), &mut delta).unwrap();
+    encoder.finish(&mut delta).unwrap();
+
+    let (events, _) = decode(&delta, delta.len(), Decoder::LIMIT).unwrap();
+    assert_eq!(events.len(), 1);
+}

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use super::flush_state::Flush;
 use super::full_attempt::FullAttempt;
 use super::{RevisionRegressed, Running};
+use crate::delta::DeltaDamage;
 use crate::snapshotter::failing::{Moment, Op};
 use crate::snapshotter::shared::Shared;
 use crate::snapshotter::{Action, FullSnapshotReason, Spool, WatchEnd};
@@ -174,6 +175,10 @@ impl Running {
             }
             WatchEnd::Gap { after, found } => {
                 let why = format!("the watch jumped from revision {after} to {found}");
+                self.on_gap(why, shared, moment);
+            }
+            WatchEnd::Oversized(revision) => {
+                let why = DeltaDamage::Oversized { revision }.to_string();
                 self.on_gap(why, shared, moment);
             }
             WatchEnd::Stalled => {
