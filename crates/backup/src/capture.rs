@@ -337,6 +337,8 @@ impl CaptureTask {
         if events.is_empty() {
             return;
         }
+        // The queries take time, which must not date the events.
+        let received_at = druid_common::clock::now();
         let client = (self.etcd)();
         self.state.leases.learn(&client, &events).await;
         while !events.is_empty() {
@@ -347,7 +349,7 @@ impl CaptureTask {
                 continue;
             }
             let rest = events.split_off(below);
-            if !self.append(events).await || !self.split().await {
+            if !self.append(events, received_at).await || !self.split().await {
                 return;
             }
             events = rest;
@@ -370,11 +372,12 @@ impl CaptureTask {
     }
 
     /// Appends events to the spool. Reports a failure and then returns `false`.
-    async fn append(&mut self, events: Vec<Change>) -> bool {
+    async fn append(&mut self, events: Vec<Change>, received_at: Timestamp) -> bool {
         let mut state = std::mem::take(&mut self.state);
-        let (options, next, now) = (self.options.clone(), self.next, druid_common::clock::now());
+        let options = self.options.clone();
+        let next = self.next;
         let done = tokio::task::spawn_blocking(move || {
-            let next = state.append(&options, next, &events, now);
+            let next = state.append(&options, next, &events, received_at);
             (state, next)
         });
         match done.await {
