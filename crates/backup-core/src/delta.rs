@@ -8,7 +8,8 @@
 //!
 //! druid adds `"leaseTTL":<seconds>` next to `time` if a put has a lease with a known TTL. Otherwise a lease granted
 //! after the full snapshot would be restored with an arbitrary TTL. It also adds `"late":true` for
-//! [`Event::is_late`]. Go ignores unknown fields.
+//! [`Event::is_late`]. The first element has `"continues":"<base64>"` if the writer knows the [`Fingerprint`] of the preceding
+//! revision, so that a restore can tell whether the delta continues its data. Go ignores unknown fields.
 //!
 //! Deltas do not contain users, roles, alarms, members or compactions.
 
@@ -22,6 +23,7 @@ use druid_etcd_format::Revision;
 use jiff::Timestamp;
 use thiserror::Error;
 
+use crate::fingerprint::Fingerprint;
 pub use decode::Decoder;
 pub use element::InvalidEvent;
 pub use encode::Encoder;
@@ -73,6 +75,8 @@ pub struct Summary {
     pub last: Revision,
     /// At least 1.
     pub events: u64,
+    /// The revision before `first` in the writer's cluster, if the delta records it.
+    pub continues: Option<Fingerprint>,
 }
 
 impl Summary {
@@ -148,11 +152,18 @@ pub enum DeltaDamage {
 struct Sequence(Option<Summary>);
 
 impl Sequence {
-    fn admit(&mut self, found: Revision) -> Result<(), DeltaDamage> {
+    /// `continues` is the digest of the preceding revision, and counts only for the first event.
+    fn admit(
+        &mut self,
+        found: Revision,
+        continues: Option<[u8; DIGEST]>,
+    ) -> Result<(), DeltaDamage> {
+        let preceding = Revision::new(found.get() - 1).zip(continues);
         let summary = self.0.get_or_insert(Summary {
             first: found,
             last: found,
             events: 0,
+            continues: preceding.map(|(revision, digest)| Fingerprint { revision, digest }),
         });
         if found != summary.last && found != summary.last.next() {
             let after = summary.last;

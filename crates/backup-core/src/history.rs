@@ -11,14 +11,8 @@ use druid_util::sha256::Sha256;
 
 use super::database::{self, CopyError};
 use super::delta::{Change, Event};
+pub use super::fingerprint::Fingerprint;
 use super::listing::{Listing, Object};
-
-/// A digest of the events of one revision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fingerprint {
-    pub revision: Revision,
-    digest: [u8; 32],
-}
 
 /// The result of comparing two histories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

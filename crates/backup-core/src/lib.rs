@@ -21,6 +21,7 @@ pub mod copying;
 pub mod database;
 pub mod delta;
 pub mod encryption;
+mod fingerprint;
 pub mod history;
 mod hole;
 pub mod inventory;

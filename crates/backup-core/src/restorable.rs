@@ -24,8 +24,9 @@
 //!
 //! Only reading an object proves that it is intact. The caller therefore calls [`RestoreRequest::next`], reads the
 //! requested objects, records the result in [`ReadSoFar`] and repeats. Most deltas are first read by the replay. If one is
-//! corrupt, the caller discards the output, records the corruption and requests the next step again.
+//! corrupt, or continues another history (see `continuity`), the caller discards the output, records the corruption and requests the next step again.
 
+mod continuity;
 mod incomplete_base;
 mod latest;
 mod overlaps;
@@ -45,6 +46,7 @@ use super::listing::{Chain, Listing, Object};
 pub use super::point::read_so_far::{BaseFacts, ReadSoFar};
 use super::point::{Cause, Nearest, Target, TimeWarning, Unreachable};
 use super::timeline::TimelineId;
+pub use continuity::{ChainEnd, DeltaEnds, Discontinuity};
 pub use incomplete_base::{describe_corrupt_base, skipped_change_of_users};
 pub use prediction::{BackupCoverage, coverage_by_name, pending_comparison, predict};
 pub use ranges::restorable_ranges;

@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use history::{fingerprint, of_etcd, origin_of};
+use history::{fingerprint, has_all_events, of_etcd, origin_of};
 use leases::Leases;
 pub(crate) use spool::SealedFile;
 use spool::{Spool, SpoolError};
@@ -143,7 +143,7 @@ struct CaptureTask {
 struct SpoolState {
     spool: Option<Spool>,
     leases: Leases,
-    /// The fingerprint of the last revision.
+    /// The fingerprint of the last revision, from all of its events.
     last: Option<Fingerprint>,
     /// etcd's revision when the watch was last opened or resumed.
     backlog_end: i64,
@@ -284,6 +284,10 @@ impl CaptureTask {
             None => History::Same,
         };
         self.before = etcd;
+        let is_observed = self.state.last.is_some_and(|last| last.revision == before);
+        if history == History::Same && !is_observed && has_all_events(client, before).await {
+            self.state.last = etcd;
+        }
         Ok(history)
     }
 
@@ -463,7 +467,8 @@ impl SpoolState {
             let spool = match &mut self.spool {
                 Some(spool) => spool,
                 none @ None => {
-                    let spool = Spool::create(&options.directory, options.packing, found);
+                    let spool =
+                        Spool::create(&options.directory, options.packing, found, self.last);
                     none.insert(spool.map_err(AppendError::Spool)?)
                 }
             };

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use druid_backup_core::codec::Codec;
 use druid_backup_core::delta::{Change, Decoder};
+use druid_backup_core::history::LastRevision;
 use druid_backup_core::leftovers::Parts;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::names::{Key, Kind, Prefix};
@@ -151,7 +152,9 @@ fn replay(root: &TempDir, listing: &Listing) -> BTreeMap<Vec<u8>, Option<Vec<u8>
     let base = content(root, &chain.base.key);
     let summary = snapshot_file::verify(base.as_slice()).unwrap();
     assert!(summary.revision >= chain.base.key.name.last().get());
+    let mut preceding = None;
     for delta in &chain.deltas {
+        let mut last_revision = LastRevision::default();
         let bytes = content(root, &delta.object.key);
         let mut decoder = Decoder::new(Decoder::LIMIT);
         decoder.feed(&bytes);
@@ -161,12 +164,22 @@ fn replay(root: &TempDir, listing: &Listing) -> BTreeMap<Vec<u8>, Option<Vec<u8>
                 Change::Delete => None,
             };
             keys.insert(event.key.to_vec(), value);
+            last_revision.push(&event);
         }
         let Kind::Delta { start } = delta.object.key.name.kind() else {
             panic!("a delta");
         };
         let last = delta.object.key.name.last();
-        decoder.finish().unwrap().check(start, last).unwrap();
+        let summary = decoder.finish().unwrap();
+        summary.check(start, last).unwrap();
+
+        // Revision 1 has no events.
+        assert_eq!(summary.continues.is_some(), start.get() > 2, "{start}");
+        assert!(
+            preceding.is_none() || preceding == summary.continues,
+            "{start}"
+        );
+        preceding = last_revision.fingerprint();
     }
     keys
 }

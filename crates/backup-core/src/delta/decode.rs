@@ -119,7 +119,7 @@ impl Decoder {
         };
         let header = claimed.validate(&self.key);
         let header = header.map_err(|why| self.bad_event(why))?;
-        self.sequence.admit(header.revision)?;
+        self.sequence.admit(header.revision, header.continues)?;
         self.consume(end);
         self.state = DecoderState::AfterElement;
         Ok(Some(header))

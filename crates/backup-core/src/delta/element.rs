@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use thiserror::Error;
 
-use super::Change;
+use super::{Change, DIGEST};
 
 /// Why an element is not an event that etcd could have produced.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -53,6 +53,7 @@ pub(super) struct RawEventHeader {
     lease_ttl: Option<i64>,
     time: Timestamp,
     is_late: bool,
+    continues: Option<[u8; DIGEST]>,
 }
 
 /// An event without its key and value.
@@ -61,6 +62,7 @@ pub(super) struct EventHeader {
     pub(super) body: Body,
     pub(super) time: Timestamp,
     pub(super) is_late: bool,
+    pub(super) continues: Option<[u8; DIGEST]>,
 }
 
 /// A change without its value.
@@ -112,6 +114,7 @@ impl RawEventHeader {
             body,
             time: self.time,
             is_late: self.is_late,
+            continues: self.continues,
         })
     }
 
@@ -169,6 +172,11 @@ pub(super) fn plain(
         None
     };
     let is_late = rest.literal(br#","late":true"#).is_some();
+    let continues = if rest.literal(br#","continues":""#).is_some() {
+        Some(digest(rest.text()?)?)
+    } else {
+        None
+    };
     rest.literal(b"}")?;
     let header = RawEventHeader {
         kind,
@@ -179,8 +187,13 @@ pub(super) fn plain(
         lease_ttl,
         time,
         is_late,
+        continues,
     };
     Some((header, json.len() - rest.0.len()))
+}
+
+fn digest(base64: &[u8]) -> Option<[u8; DIGEST]> {
+    BASE64_STANDARD.decode(base64).ok()?.try_into().ok()
 }
 
 /// The unread input.
@@ -255,6 +268,7 @@ pub(super) fn any(
         lease_ttl: element.lease_ttl,
         time: element.time,
         is_late: element.late,
+        continues: digest(element.continues.as_bytes()),
     })
 }
 
@@ -267,6 +281,8 @@ struct Element<'a> {
     late: bool,
     #[serde(default, rename = "leaseTTL")]
     lease_ttl: Option<i64>,
+    #[serde(borrow, default)]
+    continues: Cow<'a, str>,
 }
 
 #[derive(Deserialize)]

@@ -6,7 +6,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use druid_util::sha256::Sha256;
 
-use super::{Change, Decoder, DeltaDamage, Event, Sequence, Summary};
+use super::{Change, DIGEST, Decoder, DeltaDamage, Event, Sequence, Summary};
+use crate::fingerprint::Fingerprint;
 
 /// More than an element has apart from its key and its value.
 const MAX_FIELD_BYTES: usize = 1024;
@@ -17,11 +18,20 @@ pub struct Encoder {
     sequence: Sequence,
     digest: Sha256,
     text: String,
+    continues: Option<Fingerprint>,
 }
 
 impl Encoder {
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Starts a delta that records `preceding`, if that is the revision before its first event.
+    pub fn continuing(preceding: Option<Fingerprint>) -> Self {
+        Self {
+            continues: preceding,
+            ..Self::default()
+        }
     }
 
     /// Returns whether the [`Decoder`] accepts an event with this key and value. Only a full snapshot can store a larger one.
@@ -39,10 +49,16 @@ impl Encoder {
         }
 
         let first = self.sequence.0.is_none();
-        self.sequence.admit(event.revision)?;
+        let continues = match self.continues.take() {
+            Some(preceding) if preceding.revision.next() == event.revision => {
+                Some(preceding.digest)
+            }
+            Some(_) | None => None,
+        };
+        self.sequence.admit(event.revision, continues)?;
         self.text.clear();
         self.text.push(if first { '[' } else { ',' });
-        element(event, &mut self.text);
+        element(event, continues, &mut self.text);
         self.digest.update(self.text.as_bytes());
         out.extend_from_slice(self.text.as_bytes());
         Ok(())
@@ -58,7 +74,7 @@ impl Encoder {
     }
 }
 
-fn element(event: &Event<'_>, text: &mut String) {
+fn element(event: &Event<'_>, continues: Option<[u8; DIGEST]>, text: &mut String) {
     text.push_str(match event.change {
         Change::Put { .. } => r#"{"etcdEvent":{"kv":{"key":""#,
         Change::Delete => r#"{"etcdEvent":{"type":1,"kv":{"key":""#,
@@ -98,6 +114,11 @@ fn element(event: &Event<'_>, text: &mut String) {
     }
     if event.is_late {
         text.push_str(r#","late":true"#);
+    }
+    if let Some(digest) = continues {
+        text.push_str(r#","continues":""#);
+        BASE64_STANDARD.encode_string(digest, text);
+        text.push('"');
     }
     text.push('}');
 }

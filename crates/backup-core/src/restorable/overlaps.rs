@@ -7,10 +7,8 @@
 //! writes, so a chain that is built from names could mix them into a state that neither cluster ever had. Only the base
 //! and the revisions before the first difference are then safe to restore.
 //!
-//! One mix goes undetected: the base is from one cluster, all deltas around it are from the other, and one of them ends
-//! exactly at the base. A delta records neither its cluster nor the state that it continues, so both clusters can write the
-//! same bytes for the revisions after the base. Comparing the base with the delta that ends there would not show which
-//! cluster wrote the next delta. It would refuse correct chains too, and cost most restores another download.
+//! Snapshots that are merely adjacent are checked by [`continuity`](super::continuity) during the replay. Comparing the base with
+//! a delta that ends there would not show which cluster wrote the next delta, and would cost most restores another download.
 
 use druid_etcd_format::Revision;
 

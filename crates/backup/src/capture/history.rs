@@ -5,7 +5,7 @@ use std::time::Duration;
 use druid_backup_core::history::{Fingerprint, LastRevision};
 use druid_backup_core::origin::Origin;
 use druid_etcd::data_dir::DataDir;
-use druid_etcd::{Client, Error, Event, Kind};
+use druid_etcd::{Client, Error, Event, Keys, Kind, RangeOptions};
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
 use tokio::time::Instant;
@@ -55,6 +55,17 @@ pub(crate) async fn of_etcd(
         events.retain(|it| it.mod_revision() == revision.get());
         return Ok(fingerprint(&events));
     }
+}
+
+/// Returns whether etcd has compacted only earlier revisions. A compaction at `revision` can remove some of its events.
+pub(super) async fn has_all_events(client: &Client, revision: Revision) -> bool {
+    let options = RangeOptions {
+        revision: revision.get() - 1,
+        serializable: true,
+        ..RangeOptions::default()
+    };
+    let read = client.range(Keys::One(&[0]), options, ETCD_CALL_TIMEOUT);
+    read.await.is_ok()
 }
 
 /// Returns the fingerprint of the last revision in `events`.

@@ -61,12 +61,13 @@ impl Spool {
         directory: &Path,
         packing: Packing,
         start: Revision,
+        preceding: Option<Fingerprint>,
     ) -> Result<Self, SpoolError> {
         // The directory is on the data volume, which may have been emptied since the sidecar started.
         std::fs::create_dir_all(directory)?;
         let file = tempfile::tempfile_in(directory)?;
         Ok(Self {
-            encoder: Encoder::new(),
+            encoder: Encoder::continuing(preceding),
             packer: Packer::new(packing, 0, file)?,
             text: Vec::new(),
             has: Spooled {

@@ -11,6 +11,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use druid_backup_core::auth::AuthState;
+use druid_backup_core::database::compaction_revision;
+use druid_backup_core::history::{self, Fingerprint};
 use druid_backup_core::listing::Object;
 use druid_backup_core::restorable::BaseFacts;
 use druid_backup_core::retention::Integrity;
@@ -68,6 +70,15 @@ impl Base {
                 values_from.is_some_and(|kept| kept <= first) && self.summary.findings.is_empty()
             }
         }
+    }
+
+    /// Returns the fingerprint of the last revision, unless a compaction or corruption may have changed its rows.
+    pub(super) fn last_fingerprint(&self) -> Option<Fingerprint> {
+        let is_compacted = compaction_revision(self.database()).ok()? >= self.holds;
+        if is_compacted || !self.summary.findings.is_empty() || !self.has_values_from(self.holds) {
+            return None;
+        }
+        history::of_database(self.database(), self.holds).ok()?
     }
 
     /// Returns what a restore must know about this snapshot to plan its route.

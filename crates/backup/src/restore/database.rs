@@ -264,6 +264,11 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
             Err(ReplayFailure::Object(key, error)) => {
                 record_corruption(evidence.known, *key, error, source, progress)?;
             }
+            Err(ReplayFailure::Discontinuity(found)) => {
+                let key = request.snapshot_to_skip(&found, evidence.known);
+                let error = ReadError::Damaged(found.to_string());
+                record_corruption(evidence.known, key, error, source, progress)?;
+            }
             Err(ReplayFailure::Output(error)) => return Err(output_error(error)),
             Err(ReplayFailure::Plan(error)) => return Err(RestoreError::Plan(error)),
         }
@@ -297,6 +302,7 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
     let replay = ChainReplay {
         source,
         chain: &chain,
+        base_end: verified_base.last_fingerprint(),
         plan,
         values: output.values,
         progress,

@@ -1,7 +1,7 @@
 //! Reads the snapshots of one chain and passes them to [`Replay`], which decides what the new database contains.
 //!
-//! A replay succeeds only if every delta of the chain matches its checksum and its name. The checksum comes last, so each
-//! delta is read to its end, even if the chain ends inside it. Events reach the sink before that check, so the caller
+//! A replay succeeds only if every delta of the chain matches its checksum and its name, and continues the snapshot
+//! before it. The checksum comes last, so each delta is read to its end, even if the chain ends inside it. Events reach the sink before that check, so the caller
 //! must discard the output of a failed replay.
 //!
 //! Decompression is half of the work, so it runs on a separate thread.
@@ -16,10 +16,12 @@ mod recording;
 use std::io;
 use std::sync::mpsc::{Receiver, RecvError, sync_channel};
 
+use druid_backup_core::history::{Fingerprint, LastRevision};
 use druid_backup_core::listing::{Chain, Object};
 use druid_backup_core::replay::{
     BoundaryTimes, LiveRowScan, Plan, Replay, ReplayReport, RowSelection, SelectingSink,
 };
+use druid_backup_core::restorable::{ChainEnd, DeltaEnds};
 use druid_common::files::scratch::Scratch;
 use druid_etcd_format::bolt::{DrainError, ReadAt, Sink};
 use druid_etcd_format::snapshot_file::Database;
@@ -73,6 +75,8 @@ struct Ending {
 pub(super) struct ChainReplay<'a> {
     pub(super) source: &'a RestoreSource<'a>,
     pub(super) chain: &'a Chain,
+    /// The last revision of the chain's base, if it is known.
+    pub(super) base_end: Option<Fingerprint>,
     pub(super) plan: &'a Plan,
     pub(super) values: Values,
     pub(super) progress: &'a dyn Observer,
@@ -195,10 +199,13 @@ impl ChainReplay<'_> {
             let (sender, receiver) = sync_channel(BUFFERED_PIECES);
             scope.spawn(move || decompress::send_deltas(source, deltas, &sender));
 
+            let mut end = ChainEnd::new(&self.chain.base.key, self.base_end);
             for (number, delta) in (1..).zip(deltas) {
                 self.progress
                     .observe(Progress::Delta(&delta.object.key, number, deltas.len()))?;
-                self.apply_delta(&delta.object, &receiver, replay, sink)?;
+                let ends = self.apply_delta(&delta.object, &receiver, replay, sink)?;
+                end.extend(&delta.object.key, ends)
+                    .map_err(ReplayFailure::Discontinuity)?;
                 self.progress.advance(delta.object.bytes.unwrap_or(0))?;
             }
             Ok(())
@@ -212,9 +219,10 @@ impl ChainReplay<'_> {
         receiver: &Receiver<Piece>,
         replay: &mut Replay,
         sink: &mut impl Sink<Error: SinkError>,
-    ) -> Result<(), ReplayFailure> {
+    ) -> Result<DeltaEnds, ReplayFailure> {
         let unreadable = |error| ReplayFailure::unreadable(&delta.key, error);
         let mut events = Events::new();
+        let mut last = LastRevision::default();
         replay.start_delta();
 
         loop {
@@ -230,6 +238,9 @@ impl ChainReplay<'_> {
             }
 
             while let Some(event) = events.next_event().map_err(unreadable)? {
+                if event.revision == delta.key.name.last() {
+                    last.push(&event);
+                }
                 replay
                     .apply(&event, sink)
                     .map_err(|error| ReplayFailure::from_replay(&delta.key, error))?;
@@ -239,8 +250,11 @@ impl ChainReplay<'_> {
             self.progress.advance(0)?;
         }
 
-        events.finish(delta).map_err(unreadable)?;
-        Ok(())
+        let summary = events.finish(delta).map_err(unreadable)?;
+        Ok(DeltaEnds {
+            continues: summary.continues,
+            last: last.fingerprint(),
+        })
     }
 
     /// Attributes a missed target to the base. No delta can lack a revision by now: the decoder has checked that the

@@ -10,6 +10,7 @@ use std::io;
 use druid_backup_core::database::CopyError;
 use druid_backup_core::names::Key;
 use druid_backup_core::replay::{Bump, ReplayError};
+use druid_backup_core::restorable::Discontinuity;
 use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::DrainError;
 use druid_upgrade::etcd::version::Minor;
@@ -23,6 +24,7 @@ use crate::restore::read::ReadError;
 pub(crate) enum ReplayFailure {
     /// This object is corrupt or unreadable.
     Object(Box<Key>, ReadError),
+    Discontinuity(Box<Discontinuity>),
     /// The file could not be written, or the observer aborted the replay.
     Output(io::Error),
     Plan(PlanError),

@@ -1,5 +1,6 @@
 //! Overlapping, late and misdated snapshots are judged by their content.
 
+use druid_backup_core::history::LastRevision;
 use druid_backup_core::restorable::predict;
 
 use super::*;
@@ -159,4 +160,65 @@ fn clock_of_a_former_leader_may_be_ahead() {
             .delta(&history, 31, 40, 400);
         assert_restores(&fixture, &history);
     }
+}
+
+impl Fixture {
+    /// Stores a delta that records which revision it continues.
+    fn continuing_delta(&self, history: &History, first: i64, last: i64, created: i64) -> &Self {
+        let mut preceding = LastRevision::default();
+        history.events(first - 1, first - 1, |_, event| preceding.push(event));
+
+        let (mut encoder, mut delta) = (Encoder::continuing(preceding.fingerprint()), Vec::new());
+        history.events(first, last, |_, event| {
+            encoder.push(event, &mut delta).unwrap();
+        });
+        encoder.finish(&mut delta).unwrap();
+        self.put(&format!("Incr-{first:08}-{last:08}-{created}"), &delta)
+    }
+}
+
+#[test]
+fn adjacent_snapshots_of_two_writers_are_not_mixed() {
+    let (own, other) = (History::puts(30), History::diverged(15, 30));
+
+    let with_older_chain = Fixture::new();
+    with_older_chain
+        .full(&own, 10, 100)
+        .continuing_delta(&own, 11, 20, 200)
+        .full(&other, 20, 210)
+        .continuing_delta(&own, 21, 30, 300);
+    assert_eq!(
+        with_older_chain.restore().unwrap().rows(bucket::KEY),
+        own.rows(30)
+    );
+
+    let after_base = Fixture::new();
+    after_base.full(&other, 20, 210);
+    let after_delta = Fixture::new();
+    after_delta
+        .full(&own, 10, 100)
+        .continuing_delta(&other, 11, 20, 200);
+    for fixture in [after_base, after_delta] {
+        let refused = fixture.continuing_delta(&own, 21, 30, 300).refused();
+        assert!(
+            refused.contains("continues another revision 20"),
+            "{refused}"
+        );
+
+        let accepted = fixture.restore_with(Loss::Accepted, BaseChoice::Newest);
+        assert_eq!(accepted.unwrap().rows(bucket::KEY), other.rows(20));
+    }
+}
+
+/// The compaction has removed the first of two changes in the last revision.
+#[test]
+fn delta_continues_a_base_that_is_compacted_at_its_last_revision() {
+    let twice = [put("key", "first"), put("key", "second")].concat();
+    let history = History(vec![put("other", "1"), twice, put("later", "1")]);
+
+    let fixture = Fixture::new();
+    fixture
+        .put("Full-00000000-00000003-100", &history.compacted(3, 3))
+        .continuing_delta(&history, 4, 4, 200);
+    assert_restores(&fixture, &history);
 }
