@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::sync::OnceLock;
 
-use druid_util::lines::{Line, Lines, is_command, json as escaped};
+use druid_util::lines::{Line, Lines, escape_json, is_command, json as escaped};
 use serde::Serialize;
 
 static FAILURE: OnceLock<String> = OnceLock::new();
@@ -65,6 +65,11 @@ fn print(text: &str) -> io::Result<()> {
 pub fn json(value: &impl Serialize) -> String {
     let text = serde_json::to_string_pretty(value);
     text.map_or_else(|error| broken(&error), |it| escaped(&it))
+}
+
+/// Serializes a document with etcd's keys, which must not be taken for URLs with a password. `serialize` selects the layout.
+pub fn json_with_keys<T>(value: &T, serialize: fn(&T) -> serde_json::Result<String>) -> String {
+    serialize(value).map_or_else(|error| broken(&error), |it| escape_json(&it))
 }
 
 /// Serializes to single-line JSON.

@@ -14,6 +14,11 @@ impl Line {
         Self(without_passwords(text))
     }
 
+    /// Like [`Self::new`], for a line with etcd's keys. A key can look like a URL with a password, and must stay usable.
+    pub fn with_keys(text: impl Display) -> Self {
+        Self(text.to_string().replace(is_command, " "))
+    }
+
     /// Colors the line with an ANSI color code.
     #[must_use]
     pub fn painted(self, colour: u8) -> Self {

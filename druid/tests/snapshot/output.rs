@@ -120,3 +120,28 @@ fn flags_without_effect_in_a_mode_are_reported() {
         .log();
     assert_eq!(log.matches("has no effect").count(), 2, "{log}");
 }
+
+#[test]
+fn queries_print_a_key_that_looks_like_a_url_with_a_password() {
+    let key = "/services/grpc://10.0.0.1:9000/shop@v2";
+    let live = empty(1);
+    gateway::put(live.url(), "first", b"value");
+    live.once("full");
+    gateway::put(live.url(), key, b"up");
+    live.once("delta");
+
+    let store = live.workdir.text("store");
+    for query in [
+        &["history", &store][..],
+        &["usage", &store],
+        &["get", &store, "--keys-only"],
+        &["diff", &store, "--from-revision=2"],
+    ] {
+        for format in ["--output=text", "--output=json"] {
+            let printed = stdout(&succeed(druid(query).arg(format)));
+            assert!(printed.contains(key), "{query:?}: {printed}");
+        }
+    }
+    let found = json(&succeed(&mut druid(&["get", &store, key, "--output=json"])));
+    assert_eq!(found["key"], key);
+}

@@ -168,7 +168,7 @@ fn print_value(
     };
 
     match (args.output, value) {
-        (Format::Json, _) => output::json(&Report {
+        (Format::Json, _) => output::json_with_keys(&Report {
             key,
             point,
             found: value.is_some(),

@@ -27,6 +27,12 @@ pub fn json(value: &impl Serialize) {
     let _ = output::document(&output::json(value));
 }
 
+/// Like [`json`], for a document with etcd's keys.
+pub(super) fn json_with_keys(value: &impl Serialize) {
+    // `exit::after_output` reports a failure.
+    let _ = output::document(&output::json_with_keys(value, serde_json::to_string_pretty));
+}
+
 /// Prints one or more lines to standard output.
 pub fn say(text: impl Into<Lines>) {
     // `exit::after_output` reports a failure.

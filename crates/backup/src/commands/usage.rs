@@ -97,7 +97,7 @@ pub async fn run(args: Args) -> ExitCode {
 
     match format {
         Format::Text => output::say(print::text(&report)),
-        Format::Json => output::json(&report),
+        Format::Json => output::json_with_keys(&report),
     }
 
     let mut code = ExitCode::SUCCESS;

@@ -22,7 +22,7 @@ pub(super) fn print(keyspace: &Keyspace, format: Format) -> io::Result<()> {
     let mut keys = keyspace.keys().map(|key| Escaped(key.to_vec()));
 
     if format == Format::Json {
-        output::json(&KeyList {
+        output::json_with_keys(&KeyList {
             point: keyspace.point,
             keys: keys.collect(),
         });

@@ -32,7 +32,8 @@ impl<W: Write> Printer<W> {
         let is_first = !std::mem::replace(&mut self.has_entries, true);
         if self.format == Format::Json {
             let before = if is_first { JSON_HEADER } else { "," };
-            return write!(self.out, "{before}\n    {}", output::json_line(entry));
+            let line = output::json_with_keys(entry, serde_json::to_string);
+            return write!(self.out, "{before}\n    {line}");
         }
         let before = if is_first { TEXT_HEADER } else { "" };
         let operation = match entry.operation {
@@ -44,7 +45,7 @@ impl<W: Write> Printer<W> {
             None => "<unknown>".to_owned(),
         };
         let revision = entry.revision;
-        let key = Line::new(&entry.key);
+        let key = &entry.key;
 
         writeln!(
             self.out,
@@ -63,7 +64,7 @@ impl<W: Write> Printer<W> {
             } else {
                 JSON_HEADER
             };
-            let fields = output::json(summary);
+            let fields = output::json_with_keys(summary, serde_json::to_string_pretty);
             writeln!(self.out, "{before}],{}", fields.trim_start_matches('{'))?;
         } else {
             let before = if self.has_entries { "\n" } else { "" };
@@ -101,7 +102,7 @@ fn render_text(summary: &Summary) -> Lines {
 fn add_burst(text: &mut Lines, assessed: &AssessedBurst) {
     let burst = &assessed.burst;
     text.add("");
-    text.add(format_args!(
+    text.push(&Line::with_keys(format_args!(
         "Burst of {} with prefix \"{}\": revisions {} to {}, {:.0} to {:.0}",
         units::counted(burst.deletions, "deletion"),
         burst.prefix,
@@ -109,12 +110,12 @@ fn add_burst(text: &mut Lines, assessed: &AssessedBurst) {
         burst.last,
         burst.started,
         burst.ended,
-    ));
+    )));
     if let Some(start) = &burst.deletion_start {
-        text.add(format_args!(
+        text.push(&Line::with_keys(format_args!(
             "  It began when {} was marked for deletion: revision {}, {:.0}",
             start.key, start.revision, start.time
-        ));
+        )));
     }
     text.add(format_args!(
         "  The state before it: --to-revision {} --timeline {}",

@@ -53,7 +53,7 @@ impl Columns {
             .filter(|(_, width)| *width > 0)
             .map(|(cell, width)| format!("{cell:width$}"))
             .collect();
-        Line::new(cells.join("   "))
+        Line::with_keys(cells.join("   "))
     }
 }
 
@@ -100,7 +100,11 @@ impl Printer {
             }
             Layout::Names => {
                 let type_name = qualified_kind(&object).unwrap_or_else(|| key.type_name());
-                writeln!(out, "{}", Line::new(format!("{type_name}/{}", key.name)))
+                writeln!(
+                    out,
+                    "{}",
+                    Line::with_keys(format!("{type_name}/{}", key.name))
+                )
             }
             Layout::Json => writeln!(out, "{}", to_json(&object)),
             Layout::JsonExport => {

@@ -1,7 +1,7 @@
 //! Renders a report as text. Each section names the moment that its figures describe.
 
 use druid_backup_core::usage::{Breakdown, Figures, Groups, Moment, Row};
-use druid_util::lines::{Lines, excerpt};
+use druid_util::lines::{Line, Lines};
 use druid_util::units::{bytes, counted, grouped};
 
 use super::report::Report;
@@ -315,8 +315,10 @@ fn add_table(text: &mut Lines, heading: &str, layout: &Layout, rows: &[Row]) {
                 .iter()
                 .map(|column| (column.cell)(&row.figures)),
         );
-        let name = excerpt(&row.name.to_string(), MAX_NAME_CHARACTERS);
-        text.add(format_args!("  {bar} {cells}  {name}"));
+        let name = row.name.to_string();
+        text.push(&Line::with_keys(format_args!(
+            "  {bar} {cells}  {name:.MAX_NAME_CHARACTERS$}"
+        )));
     }
 }
 
