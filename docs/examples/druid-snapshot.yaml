@@ -12,7 +12,7 @@ spec:
   containers:
   - name: druid
     image: registry.example/druid:etcd-3.5.27
-    args: [snapshot, /var/lib/etcd-backups, --restore-window=24h]
+    args: [snapshot, /var/lib/etcd-backups]
     env:
     - { name: ETCDCTL_ENDPOINTS, value: "https://127.0.0.1:2379" }
     - { name: ETCDCTL_CACERT, value: "/etc/kubernetes/pki/etcd/ca.crt" }

@@ -43,14 +43,10 @@ pub struct SnapshotArgs {
     /// Minimum age at which delta snapshots that precede the newest full snapshot are deleted
     #[arg(long, default_value = "0s", value_name = "DURATION")]
     pub(crate) delta_snapshot_retention_period: GoDuration,
-    /// Keep all snapshots that a point-in-time restore within this period requires
-    #[arg(
-        long,
-        env = "RESTORE_WINDOW",
-        default_value = "0s",
-        value_name = "DURATION"
-    )]
-    pub(crate) restore_window: GoDuration,
+    /// Keep all snapshots that a point-in-time restore within this period requires. Default: 24h in `druid snapshot` without
+    /// other retention flags, and otherwise 0s
+    #[arg(long, env = "RESTORE_WINDOW", value_name = "DURATION")]
+    pub(crate) restore_window: Option<GoDuration>,
     /// Interval between garbage collection runs; 1s or less disables garbage collection
     #[arg(long, default_value = "1m", value_name = "DURATION")]
     pub(crate) garbage_collection_period: GoDuration,
@@ -166,7 +162,7 @@ impl SnapshotArgs {
         Ok(retention::Policy {
             fulls,
             deltas: signed(self.delta_snapshot_retention_period.0),
-            window: signed(self.restore_window.0),
+            window: signed(self.restore_window.map_or_default(|window| window.0)),
         })
     }
 

@@ -243,7 +243,8 @@ impl Args {
         let provider = flags.provider.ok_or(StoreSelectionError::Missing)?;
         let (prefix, temporary) = (location.prefix.clone(), self.store.temporary().to_owned());
         let options = self
-            .snapshots
+            .specified
+            .with_default_window(&self.snapshots)
             .options(provider, prefix, temporary, clock::now())?;
         let options = SnapshotterOptions {
             data_dir: self.data_dir()?,

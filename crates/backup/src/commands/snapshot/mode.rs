@@ -1,9 +1,21 @@
 //! The modes of `druid snapshot`, and the flags that have no effect in each.
 
+use std::time::Duration;
+
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, FromArgMatches};
+use druid_util::duration::GoDuration;
 
 use crate::snapshot_args::{Policy, SnapshotArgs};
+
+const RETENTION_FLAGS: [&str; 4] = [
+    "delta-snapshot-retention-period",
+    "garbage-collection-policy",
+    "max-backups",
+    "restore-window",
+];
+/// As for an Etcd without retention settings. Without a window, the next full snapshot would delete the undo of a mistake.
+const DEFAULT_RESTORE_WINDOW: GoDuration = GoDuration(Duration::from_hours(24));
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
@@ -23,6 +35,15 @@ impl Specified {
         self.0.iter().any(|it| it == flag)
     }
 
+    /// Adds the default restore window, unless the user has chosen what to keep.
+    pub(super) fn with_default_window(&self, args: &SnapshotArgs) -> SnapshotArgs {
+        let mut args = args.clone();
+        if !RETENTION_FLAGS.iter().any(|flag| self.contains(flag)) {
+            args.restore_window.get_or_insert(DEFAULT_RESTORE_WINDOW);
+        }
+        args
+    }
+
     /// Returns a warning for each flag that has no effect.
     pub(super) fn warnings(&self, mode: Mode, args: &SnapshotArgs) -> impl Iterator<Item = String> {
         self.0.iter().filter_map(move |flag| {
@@ -34,13 +55,7 @@ impl Specified {
 
 fn unused_when(flag: &str, mode: Mode, args: &SnapshotArgs) -> Option<&'static str> {
     let is_once = mode != Mode::Continuous;
-    let is_retention = matches!(
-        flag,
-        "delta-snapshot-retention-period"
-            | "garbage-collection-policy"
-            | "max-backups"
-            | "restore-window"
-    );
+    let is_retention = RETENTION_FLAGS.contains(&flag);
     Some(match flag {
         _ if is_once && (is_retention || flag == "garbage-collection-period") => {
             "with --once, which deletes no snapshots"
@@ -93,5 +108,34 @@ impl clap::Args for Specified {
 
     fn augment_args_for_update(command: Command) -> Command {
         command
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[derive(clap::Parser)]
+    struct Cli {
+        #[command(flatten)]
+        specified: Specified,
+        #[command(flatten)]
+        args: SnapshotArgs,
+    }
+
+    #[test]
+    fn restore_window_is_a_day_unless_a_flag_selects_the_retention() {
+        for (flag, hours) in [
+            ("--delta-snapshot-period=1m", 24),
+            ("--restore-window=2h", 2),
+            ("--restore-window=0s", 0),
+            ("--garbage-collection-policy=LimitBased", 0),
+        ] {
+            let cli = Cli::parse_from(["druid", flag]);
+            let retention = cli.specified.with_default_window(&cli.args).retention();
+            assert_eq!(retention.unwrap().window.as_hours(), hours, "{flag}");
+        }
     }
 }
