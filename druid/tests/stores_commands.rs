@@ -429,19 +429,19 @@ fn copy_errors_include_a_remedy() {
         );
     }
 
-    // An empty source is accepted, but is probably a mistake.
+    // A mistyped source looks empty. Only a migration may wait in vain for the first snapshot.
     let empty = workdir.path("volume");
-    let text = stdout(&succeed(&mut copy(&empty, &to, &[])));
-    assert!(
-        text.contains("warning: the source has no snapshots"),
-        "{text}"
-    );
-    let report = json(&succeed(&mut copy(&empty, &to, &["--output=json"])));
+    refused(&mut copy(&empty, &to, &[]), "--source-store-prefix");
+
+    let wait = [
+        "--wait-for-final-snapshot",
+        "--wait-for-final-snapshot-timeout=1ms",
+    ];
+    let report = json(&succeed(copy(&empty, &to, &wait).arg("--output=json")));
     let warning = report["warning"].as_str().unwrap();
     assert!(warning.contains("--source-store-prefix"), "{warning}");
 
-    // The Job of a copy task has this variable.
-    let mut in_task = copy(&empty, &to, &[]);
+    let mut in_task = copy(&empty, &to, &wait);
     let output = in_task.env("REQUIRE_SNAPSHOTS", "true").output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("spec.sourceStore"));

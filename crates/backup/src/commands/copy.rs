@@ -70,7 +70,7 @@ pub struct Args {
     /// Timeout for --wait-for-final-snapshot; 0 waits indefinitely
     #[arg(long, value_name = "DURATION", default_value = "0s")]
     wait_for_final_snapshot_timeout: GoDuration,
-    /// Fail if the source has no snapshots. Default: print a warning
+    /// Fail if the source has no snapshots, also after --wait-for-final-snapshot has timed out
     #[arg(long, env = "REQUIRE_SNAPSHOTS")]
     require_snapshots: bool,
     /// Copy even if the destination has backups that the source never had; those that conflict with the copy are deleted
@@ -95,6 +95,13 @@ enum Error {
     Store(#[from] StoreError),
     #[error(transparent)]
     Copy(#[from] CopyError),
+}
+
+impl Args {
+    /// A migration waits for a source cluster that may never have stored anything.
+    fn allows_empty_source(&self) -> bool {
+        self.wait_for_final_snapshot && !self.require_snapshots
+    }
 }
 
 /// Interval between checks for a final snapshot.
@@ -133,7 +140,7 @@ async fn open_and_copy(args: &Args) -> Result<CopySummary, Error> {
         listing: source,
         wait_timed_out,
     } = list_source(&from, args).await?;
-    if args.require_snapshots && source.snapshots().is_empty() {
+    if !args.allows_empty_source() && source.snapshots().is_empty() {
         return Err(Error::EmptySource);
     }
 
@@ -195,7 +202,7 @@ async fn open_and_copy(args: &Args) -> Result<CopySummary, Error> {
     Ok(summary)
 }
 
-/// An empty source deserves a warning, because a misspelled source looks the same.
+/// A misspelled source looks like an empty one.
 const EMPTY_SOURCE: &str =
     "the source has no snapshots: check --source-store-container and --source-store-prefix";
 
