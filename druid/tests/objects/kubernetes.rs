@@ -316,10 +316,10 @@ fn change_and_overwrite_object(fixture: &Fixture) {
         "cm settings",
         &revision,
     ));
-    let recreate = format!("{RECREATE} -f settings.yaml");
-    assert_eq!(
-        fixture.json(&recreate)[0]["problems"][0]["code"],
-        "ObjectDiffers"
+    let kept = fixture.shell(&format!("{RECREATE} -f settings.yaml 2>&1 || echo exit $?"));
+    assert!(
+        kept.contains("ObjectDiffers") && kept.ends_with("\nexit 2\n"),
+        "{kept}"
     );
     assert_eq!(fixture.get("cm settings")["data"]["color"], "red");
 
@@ -332,6 +332,7 @@ fn change_and_overwrite_object(fixture: &Fixture) {
 }
 
 fn assert_doubtful_exports_are_refused(fixture: &Fixture) {
+    fixture.back_up();
     let export = format!("druid objects store {KEYS} -n shop --export");
     let source = fixture.get("namespace kube-system")["metadata"]["uid"].take();
     fixture.shell(&format!(

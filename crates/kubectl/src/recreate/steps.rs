@@ -212,7 +212,7 @@ impl<'a> Steps<'a> {
             self.restore_ownership(manifest, &resource, &live, &owners)
                 .await?;
         } else if !has_content(&live, manifest) {
-            warnings.push(RecreateProblem::ObjectDiffers(id.kind_and_name()));
+            return Err(RecreateProblem::ObjectDiffers(id.kind_and_name()).into());
         }
 
         // The advice is optional, and the administrator of a namespace may not be allowed to read volumes.

@@ -72,6 +72,10 @@ fn deleted_release_returns_with_two_commands_and_can_be_upgraded() {
 
     let export = example("runbooks/deleted-objects.md", "--deleted-since", &[]);
     let recreate = example("runbooks/deleted-objects.md", "recreate -f shop.yaml", &[]);
+    shell.run(
+        &example("runbooks/deleted-objects.md", "install -m", &[]),
+        0,
+    );
     shell.run(&export, 0);
     shell.run(&recreate, 0);
     helm("upgrade");

@@ -28,7 +28,7 @@ pub enum RecreateProblem {
     /// Warning: an owner is neither in the input nor in the cluster, so the object has no reference to it.
     #[error("the owner {0} does not exist, so the reference to it was omitted")]
     OwnerMissing(String),
-    /// Warning: the object already exists with other values, and was not changed.
+    /// The object already exists with other values, and was not changed.
     #[error("the existing object differs from the export")]
     ObjectDiffers(String),
     /// Warning: the retained volume of a PVC still refers to the deleted PVC.
@@ -138,7 +138,9 @@ impl Diagnostic for RecreateProblem {
             Self::OwnerMissing(_) => {
                 "delete the object manually when it is no longer needed".to_owned()
             }
-            Self::ObjectDiffers(name) => format!("to replace it, add --overwrite {name}"),
+            Self::ObjectDiffers(name) => format!(
+                "to replace it, add --overwrite {name}; to keep it, remove it from the file"
+            ),
             Self::VolumeReleased(name) => {
                 let patch = r#"{"spec":{"claimRef":{"uid":null,"resourceVersion":null}}}"#;
                 format!("run: kubectl patch pv {name} -p '{patch}'")
@@ -161,9 +163,9 @@ impl Diagnostic for RecreateProblem {
             | Self::WaitTimedOut(_)
             | Self::ObjectDeleted
             | Self::OwnerNotCreated(_)
+            | Self::ObjectDiffers(_)
             | Self::ManagersNotRestored => Severity::Critical,
             Self::OwnerMissing(_)
-            | Self::ObjectDiffers(_)
             | Self::VolumeReleased(_)
             | Self::VolumeTaken(_)
             | Self::VolumeMissing(_) => Severity::Warning,
