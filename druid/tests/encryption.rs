@@ -368,7 +368,10 @@ fn single_commands_keep_the_recipients_and_verify_continues_past_a_lost_key() {
     let (delta, revision) = it.back_up("delta", key);
     succeed(&mut it.druid(&format!("compact store {key}")));
     let restored = it.report("restore store --encryption-key recovery.txt --allow-unauthenticated");
-    assert_eq!([&restored["revision"], &restored["deltas"]], [revision, 0]);
+    assert_eq!(
+        [&restored["restored_revision"], &restored["deltas"]],
+        [revision, 0]
+    );
 
     let verify = || {
         it.druid(&format!("verify store {key}"))

@@ -95,8 +95,10 @@ fn count(steps: &[Step], call: Call) -> usize {
     steps.iter().filter(|it| it.call == call).count()
 }
 
-/// The default index depends on the clock, and these tests compare the files of several restores.
+/// These tests compare the files of several restores. The default index depends on the clock, and the default bump on the
+/// replaced data.
 const FIXED_INDEX: &str = "--raft-index=1000";
+const FIXED_BUMP: &str = "--bump-revision=1000";
 
 #[test]
 fn restore_leaves_the_old_or_the_new_directory_intact() {
@@ -106,13 +108,13 @@ fn restore_leaves_the_old_or_the_new_directory_intact() {
         workdir.path("volume/data"),
         workdir.path("kept"),
     );
-    succeed(&mut workdir.restore_command(&[FIXED_INDEX]));
+    succeed(&mut workdir.restore_command(&[FIXED_INDEX, FIXED_BUMP]));
     let old = tree(&data);
     fs::rename(&data, &kept).unwrap();
     put_back(&workdir.path("store"), &Objects::new());
     fs::create_dir_all(workdir.path("store/v2")).unwrap();
     large(&workdir, 900);
-    succeed(&mut workdir.restore_command(&[FIXED_INDEX]));
+    succeed(&mut workdir.restore_command(&[FIXED_INDEX, FIXED_BUMP]));
     let new = tree(&data);
     assert!(old != new && new.len() == 3);
 
@@ -126,11 +128,15 @@ fn restore_leaves_the_old_or_the_new_directory_intact() {
                 let copy = Command::new("cp").arg("-a").args([&kept, &data]).status();
                 assert!(copy.unwrap().success());
             }
-            let traced = trace(&workdir.restore_command(&[FIXED_INDEX]), &volume, question);
+            let traced = trace(
+                &workdir.restore_command(&[FIXED_INDEX, FIXED_BUMP]),
+                &volume,
+                question,
+            );
             let found = tree(&data);
             assert!(found == *before || found == new, "{}", last(&traced));
             seen.insert(found == new);
-            succeed(&mut workdir.restore_command(&[FIXED_INDEX]));
+            succeed(&mut workdir.restore_command(&[FIXED_INDEX, FIXED_BUMP]));
             assert!(tree(&data) == new, "{}", last(&traced));
             let names = workdir.volume();
             let part = names.iter().any(|it| it.contains(".part-"));
@@ -157,6 +163,7 @@ fn states_of_killed_restore(wal: &str, prepare: impl Fn(&Path)) -> BTreeSet<&'st
     let restore = |token| {
         workdir.restore_command(&[
             FIXED_INDEX,
+            FIXED_BUMP,
             "--initial-cluster-token",
             token,
             "--wal-dir",
@@ -371,7 +378,12 @@ fn starting_a_timeline_leaves_both_histories_restorable() {
                 "--timeline",
                 timeline,
             ]);
-            assert_eq!(json(&restored)["revision"], revision, "{}", last(&traced));
+            assert_eq!(
+                json(&restored)["restored_revision"],
+                revision,
+                "{}",
+                last(&traced)
+            );
         }
         traced
     });

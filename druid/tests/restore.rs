@@ -4,6 +4,7 @@ mod destination;
 mod flags;
 mod input;
 mod logins;
+mod members;
 mod point;
 
 use std::fs;
@@ -47,7 +48,7 @@ fn intact_store_is_verified_inspected_and_restored() {
 
     let restored = workdir.restore(&["--output", "json"]);
     assert_eq!(restored.status.code(), Some(0), "{restored:?}");
-    assert_eq!(json(&restored)["revision"], 102);
+    assert_eq!(json(&restored)["restored_revision"], 102);
     assert_eq!(json(&restored)["deltas"], 1);
     // etcd-backup-restore records no TTLs in its deltas.
     let warning = json(&restored)["warnings"][0].as_str().unwrap().to_owned();
@@ -193,7 +194,7 @@ fn the_file_of_etcdctl_snapshot_save_is_restored() {
         ];
         let restored = run(&command);
         assert_eq!(restored.status.code(), Some(0), "{name}: {restored:?}");
-        assert_eq!(json(&restored)["revision"], 101);
+        assert_eq!(json(&restored)["restored_revision"], 101);
     }
     // A copy of a stopped member's database has no checksum and requires `--skip-hash-check`.
     let copied = workdir.text("db");
@@ -206,7 +207,7 @@ fn the_file_of_etcdctl_snapshot_save_is_restored() {
         "{refused:?}"
     );
     let restored = run(&[&restore[..], &["--skip-hash-check"]].concat());
-    assert_eq!(json(&restored)["revision"], 101, "{restored:?}");
+    assert_eq!(json(&restored)["restored_revision"], 101, "{restored:?}");
     // k3s compresses snapshots as ZIP files.
     fs::write(workdir.path("snapshot.zip"), b"PK\x03\x04").unwrap();
     let packed = run(&["inspect", &workdir.text("snapshot.zip")]);
@@ -336,7 +337,7 @@ fn data_loss_requires_accept_loss() {
     assert!(stderr(&refused).contains("--accept-loss"), "{refused:?}");
     let accepted = workdir.restore(&["--accept-loss", "--output=json"]);
     assert_eq!(accepted.status.code(), Some(0), "{accepted:?}");
-    assert_eq!(json(&accepted)["revision"], 101);
+    assert_eq!(json(&accepted)["restored_revision"], 101);
     assert!(json(&accepted)["lost"].as_str().unwrap().contains(DELTA));
 }
 
@@ -384,8 +385,7 @@ fn operational_errors_exit_with_code_1_and_one_line() {
         );
     }
     for args in [
-        vec!["restore", &store, "--bump-revision=1000"],
-        vec!["restore", &store, "--mark-compacted"],
+        vec!["restore", &store, "--mark-compacted=false"],
         vec!["verify", &store, "--nonsense"],
     ] {
         assert_eq!(run(&args).status.code(), Some(64), "{args:?}");
@@ -497,27 +497,6 @@ fn a_full_disk_replaces_nothing() {
     assert!(stdout(&isolated("9m", script).unwrap()).starts_with("Restored revision 4500"));
 }
 
-#[test]
-fn three_members_restored_apart_by_the_command_form_a_cluster() {
-    let workdir = Workdir::genuine();
-    let mut cluster = Cluster::prepare(&[Release::V3_5_27; 3], "http", &[]);
-    let (initial, token) = (cluster.initial(), cluster.token().to_owned());
-    for node in &cluster.nodes {
-        let output = druid(&["restore", &workdir.text("store"), "--output=json", "--name"])
-            .args([&node.name, "--initial-cluster", &initial])
-            .args(["--initial-advertise-peer-urls", &node.peer_url])
-            .args(["--initial-cluster-token", &token])
-            .args(["--bump-revision=1000", "--mark-compacted", "--data-dir"])
-            .arg(&node.data)
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{output:?}");
-        assert_eq!(json(&output)["revision"], 1102);
-    }
-    cluster.spawn_all();
-    cluster.await_health();
-}
-
 /// Returns etcd's current revision.
 fn revision(node: &Node) -> i64 {
     let body = serde_json::json!({"key": "YQ=="});
@@ -552,13 +531,14 @@ fn an_etcd_that_was_never_written_to_is_backed_up_and_restored() {
         let mut again = Cluster::prepare(&[release], "http", &[]);
         let node = &again.nodes[0];
         let restored = druid(&["restore", &store, "--output=json", "--name", &node.name])
+            .arg("--bump-revision=0")
             .args(["--initial-cluster", &again.initial()])
             .args(["--initial-advertise-peer-urls", &node.peer_url])
             .args(["--initial-cluster-token", again.token(), "--data-dir"])
             .arg(&node.data)
             .output()
             .unwrap();
-        assert_eq!(json(&restored)["revision"], 1, "{restored:?}");
+        assert_eq!(json(&restored)["restored_revision"], 1, "{restored:?}");
         again.spawn_all();
         again.await_health();
         assert_eq!(revision(&again.nodes[0]), 1);
@@ -581,7 +561,7 @@ fn store_with_two_writers_is_restored_only_with_a_timeline() {
     test_support::workdir::refused(&mut workdir.restore_command(&[]), "--timeline");
     for (flag, revision) in [("--timeline=1", 102), ("--timeline=2", 1)] {
         assert_eq!(
-            json(&workdir.restore(&[flag, "-o=json"]))["revision"],
+            json(&workdir.restore(&[flag, "-o=json"]))["restored_revision"],
             revision
         );
     }

@@ -31,6 +31,7 @@
 //! | Unknown buckets | Copied. |
 
 mod buckets;
+mod digest;
 mod leases;
 mod plan;
 mod selection;
@@ -45,6 +46,7 @@ use thiserror::Error;
 use self::leases::Leases;
 use super::database::{self, CopyError, Rows};
 use super::delta::{Change, Event};
+pub use digest::restored_digest;
 pub use plan::{Bump, Plan};
 pub use selection::{LiveRowScan, Retained, RowSelection, SelectingSink};
 

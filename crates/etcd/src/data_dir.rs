@@ -65,6 +65,7 @@ pub use build::{PartialDataDir, StagedDataDir};
 pub use database::StartingEtcd;
 pub use rebuild::RebuildError;
 pub use single_member::SingleMemberError;
+pub use summary::StoredCluster;
 
 /// Why an inspection stopped.
 #[derive(Debug, Error)]

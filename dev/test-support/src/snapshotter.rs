@@ -1,5 +1,6 @@
 //! Runs `druid snapshot` against a real etcd.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -89,13 +90,23 @@ pub fn without_hourly_snapshots(mut command: Command) -> Command {
     command
 }
 
-/// Restores a backup store, and starts a member on the result.
+/// Restores a backup store, and starts a member on the result. The revision is not bumped, so that the history can be
+/// compared.
 pub fn restored(store: &Path, release: Release) -> Cluster {
     restored_by(druid(&["restore", store.to_str().unwrap()]), release)
 }
 
 /// Like [`restored`], with a prepared restore command.
 pub fn restored_by(mut restore: Command, release: Release) -> Cluster {
+    let is_bump = |argument: &OsStr| argument.to_string_lossy().starts_with("--bump-revision");
+    if !restore.get_args().any(is_bump) {
+        restore.arg("--bump-revision=0");
+    }
+    restored_with_defaults(restore, release)
+}
+
+/// Adds only the member's identity to the command, and starts that member.
+pub fn restored_with_defaults(mut restore: Command, release: Release) -> Cluster {
     let mut cluster = Cluster::prepare(&[release], "http", &[]);
     let (initial, token) = (cluster.initial(), cluster.token().to_owned());
     let node = &cluster.nodes[0];

@@ -129,7 +129,10 @@ impl World {
         self.snapshot("delta", Correct);
         let mut expected = self.expect_latest("store during a collection", "store");
         let scratch = Member::prepare(self.host.settings.release);
-        let line = format!("restore store {}", scratch.restore_flags());
+        let line = format!(
+            "restore store --bump-revision=0 {}",
+            scratch.restore_flags()
+        );
         let mut command = self.host.command(&line, Correct);
         let reader = self.host.spawn(command.env("FAULT_PAUSE_AT_DELTA", "1"));
         eventually(|| !reader.is_running());

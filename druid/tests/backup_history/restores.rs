@@ -18,7 +18,11 @@ impl World {
     /// Restores to a scratch directory. Returns false after a permitted refusal.
     pub(super) fn probe(&self, expected: &Expectation, clock: Clock) -> bool {
         let scratch = Member::prepare(self.host.settings.release);
-        let line = format!("restore {} {}", expected.arguments, scratch.restore_flags());
+        let line = format!(
+            "restore {} --bump-revision=0 {}",
+            expected.arguments,
+            scratch.restore_flags()
+        );
         self.check_probe(scratch, expected, &self.host.run(&line, clock))
     }
 

@@ -7,8 +7,8 @@ use std::fs;
 use serde_json::{Value, json};
 use test_support::etcd::Release;
 use test_support::etcd_gateway as gateway;
-use test_support::snapshotter::restored_by;
-use test_support::workdir::{druid, succeed};
+use test_support::snapshotter::restored_with_defaults;
+use test_support::workdir::{druid, json, succeed};
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data");
 
@@ -50,11 +50,23 @@ fn check(name: &str, encryption: &[&str]) {
     {
         let point: Value = serde_json::from_str(line).unwrap();
         let flags = point["flags"].as_str().unwrap();
-        let mut restore = druid(&["restore", &store]);
-        restore.args(encryption).args(flags.split_whitespace());
-        let etcd = restored_by(restore, Release::V3_5_27);
+        let restore = || {
+            let mut command = druid(&["restore", &store]);
+            command.args(encryption).args(flags.split_whitespace());
+            command
+        };
+        let etcd = restored_with_defaults(restore(), Release::V3_5_27);
         let all_keys = json!({"key": "AA==", "range_end": "AA=="});
-        let found = gateway::call(&etcd.nodes[0].client_url, "/v3/kv/range", &all_keys);
+        let mut found = gateway::call(&etcd.nodes[0].client_url, "/v3/kv/range", &all_keys);
+
+        // The member has the bumped revision, so the restored one comes from the report.
+        let scratch = tempfile::tempdir().unwrap();
+        let report = succeed(
+            restore()
+                .args(["--output=json", "--data-dir"])
+                .arg(scratch.path()),
+        );
+        found["header"]["revision"] = json(&report)["restored_revision"].to_string().into();
         assert_eq!(content(&found), content(&point["etcd"]), "{name} {flags}");
     }
 }

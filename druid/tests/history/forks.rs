@@ -12,6 +12,7 @@ use test_support::workdir::{Workdir, druid, files, json, refused, stdout, succee
 use super::{EPOCH, column, exits, on, put_delta, report, with_base};
 
 const CHILD: &str = "2-0000000a";
+const NO_BUMP: &str = "--bump-revision=0";
 const RECORD: &str = "store/timelines/2-0000000a.from-1102.json";
 
 /// Returns a store with the keys `kept` at revision 102 and `lost` at 103.
@@ -135,7 +136,7 @@ fn late_and_overlapping_deltas_are_judged_by_content() {
     let workdir = original();
     workdir.put(
         &format!("Full-00000000-00000103-{}", EPOCH + 104),
-        &snapshot(&workdir, &[]),
+        &snapshot(&workdir, &[NO_BUMP]),
     );
     let late = workdir.path(&format!("store/v2/Incr-00000102-00000102-{}", EPOCH + 900));
     for (key, code) in [(b"kept", 0), (b"else", 2)] {
@@ -155,7 +156,7 @@ fn late_and_overlapping_deltas_are_judged_by_content() {
 #[test]
 fn newest_chain_is_the_older_one_if_the_newest_database_is_corrupt() {
     let (source, destination) = (original(), Workdir::new());
-    let intact = snapshot(&source, &[]);
+    let intact = snapshot(&source, &[NO_BUMP]);
     let mut corrupt = intact[..intact.len() - Sha256::output_size()].to_vec();
     let layout = Layout::of(&corrupt);
     let leaf = layout.bucket(b"key").iter().find(|node| !node.is_branch);
@@ -175,7 +176,7 @@ fn newest_chain_is_the_older_one_if_the_newest_database_is_corrupt() {
 #[test]
 fn two_writers_require_a_choice_also_in_a_copy() {
     let (source, destination) = (original(), Workdir::new());
-    let full = snapshot(&source, &["--to-revision=102"]);
+    let full = snapshot(&source, &["--to-revision=102", NO_BUMP]);
     write(
         &source,
         &format!("store/timelines/{CHILD}.json"),
@@ -297,7 +298,7 @@ fn copy_deletes_conflicting_snapshots_only_for_an_intact_source() {
 #[test]
 fn nearest_revision_of_an_abandoned_history_names_its_timeline() {
     let workdir = original();
-    let full = snapshot(&workdir, &["--to-revision=102"]);
+    let full = snapshot(&workdir, &["--to-revision=102", NO_BUMP]);
     write(
         &workdir,
         &format!("store/timelines/{CHILD}.json"),

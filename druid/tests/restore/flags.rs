@@ -6,7 +6,9 @@ use test_support::workdir::{FULL, Workdir, druid, json, refused, stderr, succeed
 fn etcdutl_flag_forms_are_accepted() {
     let workdir = Workdir::genuine();
     for (flags, revision) in [
-        ("--bump-revision 1000 --mark-compacted=true", 1102_i64),
+        ("--mark-compacted", 1_000_000_102_i64),
+        ("--bump-revision 1000", 1102),
+        ("--bump-revision 1000 --mark-compacted=true", 1102),
         (
             "--bump-revision=10000000000 --mark-compacted",
             10_000_000_102,

@@ -35,7 +35,7 @@ fn assert_read(workdir: &Workdir, input: &str, revision: i64, prepare: impl Fn(&
     for (name, field) in [
         ("inspect", "/restore/revision"),
         ("verify", "/restore/revision"),
-        ("restore", "/revision"),
+        ("restore", "/restored_revision"),
     ] {
         let mut command = druid_in(workdir, &[name, input, "-o=json"]);
         prepare(&mut command);

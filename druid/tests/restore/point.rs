@@ -30,7 +30,7 @@ fn restore_stops_before_a_mistake() {
     let stored = files(&live.store());
 
     let found = report(workdir, &["--to-revision=3"]);
-    assert_eq!(found["revision"], 3);
+    assert_eq!(found["restored_revision"], 3);
     assert_eq!(found["users_and_roles_revision"], 2);
     let [before, after] = ["before", "after"].map(|it| found[it].as_str().unwrap());
     let text = stdout(&succeed(
@@ -42,7 +42,7 @@ fn restore_stops_before_a_mistake() {
         before,
         after,
         "Users and roles are those of the full snapshot (revision 2)",
-        "--bump-revision 1000000001 --mark-compacted",
+        "Bumped the revision to ",
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }
@@ -62,14 +62,21 @@ fn timeline_is_selected_and_the_advised_bump_clears_all_timelines() {
     let second = workdir.path("store/timelines/2-9f3c01ab");
     fs::create_dir_all(&second).unwrap();
     fs::write(second.join(FULL), genuine(FULL)).unwrap();
-    assert_eq!(report(&workdir, &["--timeline=1"])["revision"], 102);
+    assert_eq!(
+        report(&workdir, &["--timeline=1"])["restored_revision"],
+        102
+    );
     refused(
         &mut workdir.restore_command(&["--timeline=7"]),
         "1, 2-9f3c01ab",
     );
 
     workdir.put("Full-00000000-7000000000-1795355050.gz", b"not read");
-    let found = report(&workdir, &["--timeline=2"]);
+    assert_eq!(
+        report(&workdir, &["--timeline=2"])["revision"],
+        8_000_000_000_i64
+    );
+    let found = report(&workdir, &["--timeline=2", "--bump-revision=0"]);
     assert_eq!(found["timeline"], "2-9f3c01ab");
     let bumped = |by: &str| {
         report(
@@ -88,13 +95,12 @@ fn timeline_is_selected_and_the_advised_bump_clears_all_timelines() {
 fn documented_examples_run() {
     let workdir = Workdir::genuine();
     let store = [("s3://my-bucket/production", "store")];
-    let member = [store[0], ("$RAFT_INDEX", "$(date +%s000000)")];
     for (name, command) in [
         (
             "restored.etcd",
             example("guides/restore.md", "restored.etcd", &store),
         ),
-        ("m0.etcd", example("guides/restore.md", "m0.etcd", &member)),
+        ("m0.etcd", example("guides/restore.md", "m0.etcd", &store)),
         (
             "earlier.etcd",
             example("guides/restore.md", "earlier.etcd", &store),

@@ -8,6 +8,7 @@ use druid_etcd_format::Revision;
 
 use super::selection::Retained;
 use crate::origin::Origin;
+use crate::timeline::REVISION_BUMP;
 
 /// Settings of the restored cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +37,9 @@ pub struct Plan {
 pub enum Bump {
     By(NonZeroU64),
     To(Revision),
+    /// To this revision, or further if the restored revision is close to it. The name of a single snapshot does not show its
+    /// revision.
+    AtLeastTo(Revision),
 }
 
 impl Bump {
@@ -44,6 +48,9 @@ impl Bump {
         match self {
             Self::By(by) => Revision::new(revision.get().checked_add_unsigned(by.get())?),
             Self::To(to) => (to > revision).then_some(to),
+            Self::AtLeastTo(to) => {
+                Some(to.max(Revision::new(revision.get().checked_add(REVISION_BUMP)?)?))
+            }
         }
     }
 }
@@ -52,7 +59,7 @@ impl fmt::Display for Bump {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::By(amount) => write!(f, "by {amount}"),
-            Self::To(revision) => write!(f, "to {revision}"),
+            Self::To(revision) | Self::AtLeastTo(revision) => write!(f, "to {revision}"),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! `druid restore`: restores a backup into a member's data directory, and never writes to the backup store.
 
 mod args;
+mod members;
 mod report;
 pub(crate) mod target;
 
@@ -13,19 +14,19 @@ use druid_backup_core::timeline::SelectError;
 use druid_common::{clock, exit};
 use druid_etcd::data_dir::destination::DestinationError;
 use druid_etcd::data_dir::{DataDir, DataDirError};
-use druid_etcd_format::data_dir::{IdentityError, InitialCluster};
+use druid_etcd_format::Revision;
 use druid_store::input::{Input, Preparation};
 use druid_store::selection::StoreSelectionError;
-use druid_upgrade::etcd::member::MemberName;
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 pub use self::args::{Args, Embedded};
+use self::members::{CommandLine, MemberError};
 use self::report::Report;
 use super::output::{self, Format, RestoreProgress};
 use crate::meter::{Channel, Meter};
-use crate::restore::data_dir::{RestoreOptions, restore};
+use crate::restore::data_dir::restore;
 use crate::restore::progress::Observer;
 use crate::restore::source::RestoreSource;
 
@@ -34,7 +35,7 @@ enum Error {
     #[error(transparent)]
     At(#[from] StoreSelectionError),
     #[error(transparent)]
-    Identity(#[from] IdentityError),
+    Member(#[from] MemberError),
     #[error(transparent)]
     Destination(#[from] DestinationError),
     #[error(transparent)]
@@ -59,15 +60,12 @@ enum Error {
 
 pub async fn run(args: Args) -> ExitCode {
     let began = Instant::now();
-    let options = match args.options() {
-        Ok(options) => options,
-        Err(why) => {
-            druid_common::output::eprint_line(format_args!("druid restore: {why}"));
-            return exit::USAGE.into();
-        }
-    };
+    if let Err(why) = args.check() {
+        druid_common::output::eprint_line(format_args!("druid restore: {why}"));
+        return exit::USAGE.into();
+    }
     let output = args.output;
-    match restored(args, options).await {
+    match restored(args).await {
         Err(error) => output::fail("restore", &error),
         Ok(mut report) => {
             report.milliseconds = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -84,13 +82,20 @@ pub async fn run(args: Args) -> ExitCode {
     }
 }
 
-async fn restored(args: Args, options: RestoreOptions) -> Result<Report, Error> {
-    let cluster = InitialCluster::parse(&args.initial_cluster, &args.initial_cluster_token)?;
-    let name = MemberName(args.name.clone());
-    let identity = cluster.member(&name, &args.initial_advertise_peer_urls.join(","))?;
+async fn restored(args: Args) -> Result<Report, Error> {
     let dir = DataDir::for_restore(&args.data_dir, args.wal_dir())?;
+    let replaced = dir.stored_cluster();
+    let identity = members::identity(&args, &replaced, &CommandLine::of_process())?;
     let spool = spool(&args, &dir)?;
     let input = input(&args, &spool).await?;
+
+    // Several members must bump alike, so only what they all read counts for them.
+    let seen = match replaced.revision {
+        Some(revision) if identity.cluster().count() == 1 => revision,
+        Some(_) | None => Revision::FIRST,
+    };
+    let options = args.options(input.listing.timelines().bumped_revision(seen));
+
     let runtime = Handle::current();
     let work = tokio::task::spawn_blocking(move || {
         let source = RestoreSource {

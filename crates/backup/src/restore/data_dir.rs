@@ -1,7 +1,7 @@
 //! Restores a snapshot chain into a data directory, which is verified before it replaces the existing directory.
 
 use std::fs::File;
-use std::num::{NonZeroU32, NonZeroU64};
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use druid_backup_core::listing::Listing;
@@ -19,7 +19,7 @@ use thiserror::Error;
 
 use super::database::{self, Replayed, RestoreError};
 use super::progress::Observer;
-use super::read_back::{ReadBackError, verify_database};
+use super::read_back::{ReadBackError, digest_database, verify_database};
 use super::replaced;
 use super::source::RestoreSource;
 
@@ -27,8 +27,8 @@ use super::source::RestoreSource;
 pub struct RestoreOptions {
     /// TTL in seconds for leases whose TTL the deltas do not record.
     pub unknown_ttl: NonZeroU32,
-    /// `--bump-revision`, with `--mark-compacted`.
-    pub bump: Option<NonZeroU64>,
+    /// A bump also marks all earlier revisions as compacted.
+    pub bump: Option<Bump>,
     /// See [`Plan::omits_users`].
     pub omits_users: bool,
     /// `--raft-index`.
@@ -46,8 +46,17 @@ impl Default for RestoreOptions {
     }
 }
 
+impl RestoreOptions {
+    /// Returns whether the user asks for what etcdutl would write, so that the member can join those that etcdutl has restored.
+    fn is_like_etcdutl(self) -> bool {
+        self.bump.is_none() && self.raft_index == Some(0)
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restored {
+    /// The member, in the cluster that its raft index and its data determine.
+    pub identity: Identity,
     pub replayed: Replayed,
     /// Where the previous data directory was moved.
     pub aside: Option<PathBuf>,
@@ -87,8 +96,8 @@ pub fn restore(
         plan.consistent_index = identity.starting_at(index).cluster().raft_index();
         plan.raise_index_above = None;
     }
-    if let Some(amount) = options.bump {
-        plan = plan.compacted(Some(Bump::By(amount)));
+    if options.bump.is_some() {
+        plan = plan.compacted(options.bump);
     }
     let replayed = while_flushing(&building, into, |file| {
         let replayed = database::replay(source, &plan, file, into.same_volume(), progress)?;
@@ -104,10 +113,17 @@ pub fn restore(
         building.leave_in_store(newest)?;
     }
 
-    let built = building.finish(&identity.starting_at(replayed.raft_index))?;
+    let mut identity = identity.starting_at(replayed.raft_index);
+    if identity.cluster().count() > 1 && !options.is_like_etcdutl() {
+        let digest = digest_database(&reader(building.database())?, progress);
+        identity = identity.with_data(digest.map_err(RestoreDirError::ReadBack)?);
+    }
+
+    let built = building.finish(&identity)?;
     let announced = replaced::announce(into, &replayed, progress);
     let aside = built.swap_in(now)?;
     Ok(Restored {
+        identity,
         replayed,
         aside,
         announced,

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use druid_backup_core::replay::restored_digest;
 use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::ReadAt;
 use druid_etcd_format::scan::{Finding, scan};
@@ -50,4 +51,16 @@ pub(super) fn verify_database(
         return Err(ReadBackError::WrongRevision { found, expected });
     }
     Ok(())
+}
+
+/// Returns the [digest](restored_digest) of a database that has passed [`verify_database`].
+pub(super) fn digest_database(
+    file: &dyn ReadAt<Error = io::Error>,
+    progress: &dyn Observer,
+) -> Result<[u8; 32], ReadBackError> {
+    progress
+        .start_stage("hashing the database", Some(file.size()))
+        .map_err(ReadBackError::Aborted)?;
+    restored_digest(ObservedFile(file, progress))
+        .map_err(|error| ReadBackError::Read(io::Error::other(error)))
 }

@@ -1,6 +1,6 @@
 //! The member and cluster IDs of a restored cluster. etcd derives an initial member's ID from its peer URLs and the
 //! cluster token, and the cluster ID from the member IDs. Members that are restored separately therefore form one
-//! cluster if and only if they use the same flags and start at the same raft index.
+//! cluster if and only if they use the same flags, start at the same raft index, and have the same data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -36,6 +36,8 @@ pub struct InitialCluster {
     members: Vec<NewMember>,
     /// How far the raft index is above the one that etcdutl would write.
     index_offset: u64,
+    /// The digest of the restored data.
+    data: Option<[u8; 32]>,
 }
 
 /// A cluster, and the member that owns the data directory.
@@ -170,6 +172,7 @@ impl InitialCluster {
         Ok(Self {
             members: members.into_values().collect(),
             index_offset: 0,
+            data: None,
         })
     }
 
@@ -178,6 +181,7 @@ impl InitialCluster {
         Self {
             members: vec![member],
             index_offset: 0,
+            data: None,
         }
     }
 
@@ -205,6 +209,10 @@ impl InitialCluster {
         // A member at a higher index would acknowledge entries that it never stores, so its peers must reject it.
         if self.count() > 1 && self.index_offset > 0 {
             hash.update(self.index_offset.to_be_bytes());
+        }
+        // Raft replicates only later writes, so a member with other data would serve it forever.
+        if let Some(data) = self.data {
+            hash.update(data);
         }
         ClusterId(first_number(&hash.finalize()))
     }
@@ -242,6 +250,13 @@ impl Identity {
         let mut identity = self.clone();
         identity.cluster.index_offset = raft_index.saturating_sub(self.cluster.count());
         identity
+    }
+
+    /// Returns this identity in a cluster whose members were all restored with data that has this digest.
+    #[must_use]
+    pub fn with_data(mut self, digest: [u8; 32]) -> Self {
+        self.cluster.data = Some(digest);
+        self
     }
 
     pub fn cluster(&self) -> &InitialCluster {

@@ -106,14 +106,16 @@ impl Seed {
             .iter()
             .map(|(name, url)| format!("{name}={url}"))
             .collect();
-        let cluster = InitialCluster::parse(&pairs.join(","), token)?;
+        let mut cluster = InitialCluster::parse(&pairs.join(","), token)?;
         let mut first: Option<(DataDir, Seeded)> = None;
         for (done, (name, url)) in (1..).zip(founders) {
             let identity = cluster.clone().member(name, url)?;
             let data = DataDir::new(&dir.join(&name.0).join("data"))?;
             match &first {
                 None => {
-                    let seeded = self.restore(runtime, dir, &identity, &data)?;
+                    let (restored, seeded) = self.restore(runtime, dir, &identity, &data)?;
+                    // The cluster ID depends on the restored data.
+                    cluster = restored.cluster().clone();
                     first = Some((data, seeded));
                 }
                 Some((from, _)) => copy(from, &identity, &data)?,
@@ -135,7 +137,7 @@ impl Seed {
         spool: &Path,
         identity: &Identity,
         data: &DataDir,
-    ) -> Result<Seeded, SeedError> {
+    ) -> Result<(Identity, Seeded), SeedError> {
         let began = Instant::now();
         let source = RestoreSource {
             runtime,
@@ -152,10 +154,11 @@ impl Seed {
             ..RestoreOptions::default()
         };
         let restored = restore(&source, identity, options, data, clock::now(), &*self.ui)?;
-        Ok(Seeded {
+        let seeded = Seeded {
             replayed: restored.replayed,
             restore_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
-        })
+        };
+        Ok((restored.identity, seeded))
     }
 }
 

@@ -66,7 +66,7 @@ impl Data {
 pub(super) fn restored_member(druid: &Path, store: &Path, data_dir: &Path) -> Result<Etcd> {
     let mut restore = Command::new(druid);
     restore
-        .arg("restore")
+        .args(["restore", "--bump-revision=0"])
         .arg(store)
         .arg("--data-dir")
         .arg(data_dir);

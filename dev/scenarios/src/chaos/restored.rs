@@ -39,7 +39,10 @@ impl Restored {
             format!("--initial-advertise-peer-urls={}", url(peer)),
         ];
         let mut restore = environment.on_backups("restore")?;
-        restore.arg("--data-dir").arg(&data).args(&cluster);
+        restore
+            .args(["--bump-revision=0", "--data-dir"])
+            .arg(&data)
+            .args(&cluster);
         output_of(&mut restore)?;
         let [_, (_, program)] = etcd::workspace_binaries()?;
         let log = File::create(directory.join("restored-etcd.log"))?;

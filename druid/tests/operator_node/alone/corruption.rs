@@ -93,7 +93,7 @@ fn restored_keys(ns: &Namespace, shell: &Shell) -> BTreeMap<String, String> {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let restore = format!(
-        "druid restore {} --data-dir {}",
+        "druid restore {} --bump-revision=0 --data-dir {}",
         store.display(),
         data.display()
     );

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::ArgAction::Set;
 use druid_backup_core::raft_index::MAX_START;
+use druid_backup_core::replay::Bump;
+use druid_etcd_format::Revision;
 use druid_store::selection::StoreSelection;
 
 use super::target::TargetArgs;
@@ -17,8 +19,8 @@ pub(super) const DEFAULT_CLUSTER_TOKEN: &str = "etcd-cluster";
 /// Restore a backup into the data directory of an etcd member.
 ///
 /// Verifies the newest full snapshot and the delta snapshots after it, and writes the database and WAL that etcd starts
-/// from. No etcd binary is required. Restore each member of a cluster separately, with the same --initial-cluster and
-/// --initial-cluster-token. An existing data directory is moved aside, but only after the new one is complete.
+/// from. No etcd binary is required. An existing data directory is moved aside, but only after the new one is complete.
+/// Restore each member of a cluster separately; the first restore prints the commands for the others.
 ///
 /// To undo a mistake, stop earlier with --to-revision or --to-time. The backup store is never changed.
 #[derive(Clone, Debug, clap::Args)]
@@ -41,37 +43,38 @@ pub struct Args {
     wal_dir: Option<OsString>,
     #[command(flatten)]
     pub(super) target: TargetArgs,
-    /// Name of the member.
-    #[arg(long, value_name = "NAME", default_value = "default")]
-    pub(super) name: String,
-    /// All members of the new cluster, as comma-separated `NAME=PEER_URL` pairs.
-    #[arg(
-        long,
-        value_name = "LIST",
-        default_value = "default=http://localhost:2380"
-    )]
-    pub(super) initial_cluster: String,
+    /// Name of the member. Default: `default`.
+    ///
+    /// Without this flag, --initial-cluster and --initial-advertise-peer-urls, a single member whose data directory is
+    /// replaced keeps its name and peer URLs.
+    #[arg(long, value_name = "NAME")]
+    pub(super) name: Option<String>,
+    /// All members of the new cluster, as comma-separated `NAME=PEER_URL` pairs. Default: `default=http://localhost:2380`
+    #[arg(long, value_name = "LIST")]
+    pub(super) initial_cluster: Option<String>,
     /// Token that distinguishes this cluster from others; use a new token for each restore.
     #[arg(long, value_name = "TOKEN", default_value = DEFAULT_CLUSTER_TOKEN)]
     pub(super) initial_cluster_token: String,
-    /// Peer URLs of this member, as listed in --initial-cluster.
-    #[arg(long, value_name = "LIST", default_value = "http://localhost:2380")]
+    /// Peer URLs of this member, as listed in --initial-cluster. Default: `http://localhost:2380`
+    #[arg(long, value_name = "LIST")]
     pub(super) initial_advertise_peer_urls: Vec<String>,
     /// Temporary directory with space for one uncompressed full snapshot. Default: on the data directory's volume.
     #[arg(long, visible_alias = "temp-dir", value_name = "DIR")]
     pub(super) restoration_temp_snapshots_dir: Option<PathBuf>,
-    /// Increase the revision by N, so that no client resumes from a lost revision.
-    #[arg(long, value_name = "N", default_value_t = 0,
-        value_parser = clap::value_parser!(u64).range(..=i64::MAX.unsigned_abs()))]
-    bump_revision: u64,
-    /// Mark all earlier revisions as compacted; required with --bump-revision.
-    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
-        default_missing_value = "true", action = Set, value_parser = druid_common::text::boolean, value_name = "BOOL")]
-    mark_compacted: bool,
+    /// Increase the revision by N, so that no client resumes from a lost revision; 0 keeps the revision and the history.
+    ///
+    /// Default: to one billion above the highest revision in the backup store.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=i64::MAX.unsigned_abs()))]
+    bump_revision: Option<u64>,
+    /// Mark all earlier revisions as compacted, which every revision bump does.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = Set,
+        value_parser = druid_common::text::boolean, value_name = "BOOL")]
+    mark_compacted: Option<bool>,
     /// Raft index at which the cluster starts, the same for all members; 0 selects etcdutl's.
     ///
     /// Clients with a simple token log in again only if it exceeds the raft index of the previous cluster. Default: the
-    /// time in microseconds for a single member, and 0 for several.
+    /// time in microseconds for a single member, and 0 for several. With --bump-revision 0, an explicit 0 also selects
+    /// etcdutl's cluster ID, which does not depend on the data.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=MAX_START))]
     raft_index: Option<u64>,
     /// TTL in seconds for leases whose TTL is not recorded in the backup.
@@ -134,17 +137,26 @@ impl Args {
     }
 
     /// Fails with a usage error unless the two flags of a revision bump agree.
-    pub(super) fn options(&self) -> Result<RestoreOptions, &'static str> {
-        let bump = NonZeroU64::new(self.bump_revision);
-        match (bump, self.mark_compacted) {
-            (Some(_), false) => Err("--bump-revision requires --mark-compacted"),
-            (None, true) => Err("--mark-compacted requires a --bump-revision above 0"),
-            (Some(_), true) | (None, false) => Ok(RestoreOptions {
-                omits_users: false,
-                raft_index: self.raft_index,
-                unknown_ttl: self.lease_ttl,
-                bump,
-            }),
+    pub(super) fn check(&self) -> Result<(), &'static str> {
+        let bumps = self.bump_revision != Some(0);
+        match self.mark_compacted {
+            Some(false) if bumps => Err("--mark-compacted=false requires --bump-revision 0"),
+            Some(true) if !bumps => Err("--mark-compacted requires a --bump-revision above 0"),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// `unused_revision` is far above every revision that a client may have seen.
+    pub(super) fn options(&self, unused_revision: Revision) -> RestoreOptions {
+        let bump = match self.bump_revision {
+            Some(amount) => NonZeroU64::new(amount).map(Bump::By),
+            None => Some(Bump::AtLeastTo(unused_revision)),
+        };
+        RestoreOptions {
+            omits_users: false,
+            raft_index: self.raft_index,
+            unknown_ttl: self.lease_ttl,
+            bump,
         }
     }
 

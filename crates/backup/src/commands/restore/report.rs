@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use super::args::{Args, DEFAULT_CLUSTER_TOKEN};
+use super::members::{CommandLine, commands_for_others, member_list};
 use crate::restore::data_dir::Restored;
 use crate::restore::database::Replayed;
 
@@ -27,6 +28,10 @@ pub(super) struct Report {
     raft_index: u64,
     /// The members of the new cluster, as `NAME=PEER_URL` pairs.
     initial_cluster: String,
+    /// In hexadecimal. Members form a cluster only if it is the same.
+    cluster_id: String,
+    /// The commands that restore the other members with the same data.
+    other_members: Vec<String>,
     timeline: Option<TimelineId>,
     /// When the restored revision was backed up.
     before: Option<Timestamp>,
@@ -69,8 +74,8 @@ fn warnings(args: &Args, replayed: &Replayed) -> Vec<String> {
     let added = replayed.bytes.saturating_sub(base);
     if report.revision == replayed.point.revision && added > LARGE_HISTORY_BYTES.max(base / 10) {
         warnings.push(format!(
-            "the delta snapshots added {} of history, so the database of {} may exceed etcd's quota; --bump-revision \
-             with --mark-compacted restores only the latest version of each key",
+            "the delta snapshots added {} of history, so the database of {} may exceed etcd's quota; without \
+             --bump-revision 0, a restore keeps only the latest version of each key",
             units::bytes(added),
             units::bytes(replayed.bytes)
         ));
@@ -105,6 +110,20 @@ fn repeated_restore_warning(token: &str) -> String {
     }
 }
 
+/// Returns the user's command with everything that a later snapshot or a later time could change.
+fn exact_command(replayed: &Replayed, is_store: bool) -> CommandLine {
+    let point = &replayed.point;
+    let bump = replayed.report.revision.get() - point.revision.get();
+    let command = CommandLine::of_process().with("--bump-revision", bump);
+    if !is_store {
+        return command;
+    }
+    command
+        .without("--to-time")
+        .with("--timeline", point.timeline)
+        .with("--to-revision", point.revision)
+}
+
 impl Report {
     pub(super) fn new(
         args: &Args,
@@ -112,7 +131,9 @@ impl Report {
         restored: &Restored,
         wal_moved_aside: Option<PathBuf>,
     ) -> Self {
-        let replayed = &restored.replayed;
+        let Restored {
+            identity, replayed, ..
+        } = restored;
         let (point, report) = (&replayed.point, &replayed.report);
         let safe = input
             .listing
@@ -126,7 +147,13 @@ impl Report {
             revision: report.revision.get(),
             restored_revision: point.revision.get(),
             raft_index: replayed.raft_index,
-            initial_cluster: args.initial_cluster.clone(),
+            initial_cluster: member_list(identity.cluster().members()),
+            cluster_id: identity.cluster().id().to_string(),
+            other_members: commands_for_others(
+                identity,
+                &args.data_dir,
+                &exact_command(replayed, is_store),
+            ),
             timeline: is_store.then_some(point.timeline),
             before: point.before.filter(|_| is_store),
             after: point.after.filter(|_| is_store),
@@ -222,6 +249,14 @@ impl Report {
         if let Some(lost) = &self.lost {
             text.add(format_args!("DATA LOSS (accepted): {lost}"));
         }
+        if !self.other_members.is_empty() {
+            text.add(
+                "Restore each other member that does not have this cluster ID yet, on its machine:",
+            );
+        }
+        for command in &self.other_members {
+            text.add(format_args!("  {command}"));
+        }
         text
     }
 
@@ -229,6 +264,7 @@ impl Report {
         if let Some(timeline) = self.timeline {
             text.add(format_args!("  Timeline:              {timeline}"));
         }
+        text.add(format_args!("  Cluster ID:            {}", self.cluster_id));
         text.add(format_args!("  Raft index:            {}", self.raft_index));
         text.add(format_args!(
             "  Members:               {}",
@@ -259,7 +295,7 @@ impl Report {
                 self.revision
             ));
             text.add(format_args!(
-                "To prevent that, restore every member with --bump-revision {amount} --mark-compacted."
+                "To prevent that, restore every member with --bump-revision {amount}."
             ));
         }
     }

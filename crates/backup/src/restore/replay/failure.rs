@@ -43,7 +43,7 @@ fn describe_invalid_bump(revision: Revision, bump: Bump) -> String {
     let error = ReplayError::<Infallible>::Bump { revision, bump };
     match bump {
         Bump::By(_) => format!("--bump-revision: {error}"),
-        Bump::To(_) => error.to_string(),
+        Bump::To(_) | Bump::AtLeastTo(_) => error.to_string(),
     }
 }
 

@@ -234,7 +234,10 @@ async fn revision_bump_prevents_resuming_from_a_lost_revision() {
     for release in [Release::V3_4_34, Release::V3_5_27] {
         let mut cluster = Cluster::prepare(&[release], "http", &[]);
         let options = RestoreOptions {
-            bump: 1000.try_into().ok(),
+            bump: 1000
+                .try_into()
+                .ok()
+                .map(druid_backup_core::replay::Bump::By),
             ..RestoreOptions::default()
         };
         let raised = restored_backup(&backup, &cluster, &cluster.nodes[0], options);

@@ -330,7 +330,10 @@ async fn cluster_with_a_revision_bump_equals_its_own_backup_only() {
         .unwrap();
     let dir = DataDir::new(&node.data).unwrap();
     let options = RestoreOptions {
-        bump: 1000.try_into().ok(),
+        bump: 1000
+            .try_into()
+            .ok()
+            .map(druid_backup_core::replay::Bump::By),
         ..RestoreOptions::default()
     };
     old.with_source(|it| {

@@ -32,7 +32,9 @@ pub(super) fn run(bench: &Bench) -> Result<()> {
                 let scratch = tempfile::tempdir_in(&bench.dir)?;
                 let mut druid = bench.druid(subcommand);
                 if subcommand == "restore" {
-                    druid.arg("--data-dir").arg(scratch.path().join("data"));
+                    druid
+                        .args(["--bump-revision=0", "--data-dir"])
+                        .arg(scratch.path().join("data"));
                 }
                 Cost::of(druid.arg(store.path()))
             };

@@ -236,6 +236,7 @@ impl Comparison<'_> {
                 let mut druid = self.bench.druid("restore");
                 druid.args(&store.args);
                 if !store.bumps {
+                    druid.arg("--bump-revision=0");
                     return (druid, original.revision);
                 }
 

@@ -74,7 +74,7 @@ fn restore_and_compact(bench: &Bench, store: &Path) -> Result<()> {
         let mut restore = bench.druid("restore");
         restore
             .arg(store)
-            .arg("--data-dir")
+            .args(["--bump-revision=0", "--data-dir"])
             .arg(scratch.join("data"));
         Ok(restore)
     })?;

@@ -170,7 +170,7 @@ impl Member {
             .member(&node.name.as_str().into(), &node.peer_url)
             .unwrap();
         let options = RestoreOptions {
-            bump,
+            bump: bump.map(druid_backup_core::replay::Bump::By),
             ..RestoreOptions::default()
         };
         let dir = DataDir::new(&node.data).unwrap();
