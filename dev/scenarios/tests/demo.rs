@@ -185,7 +185,7 @@ fn local_cluster(cluster: &Named) {
     let bounded = [("--watch", "--watch --request-timeout=3s")];
     let lines = [
         example(PAGE, "cluster up", &[]),
-        example(PAGE, "xtask deploy", &[]),
+        example(PAGE, "--gate off", &[]),
         example(PAGE, "cluster env", &[]),
         example(PAGE, "apply", &[]),
         wait("condition=AllMembersReady"),
