@@ -244,7 +244,7 @@ fn initialize_restores_a_member_without_data_and_leaves_one_that_has_it() {
         "--initial-advertise-peer-urls=http://127.0.0.1:{}",
         ports[1]
     );
-    let initialize = || {
+    let initialize_with = |more: &[&str]| {
         let flags = [
             "initialize",
             "--storage-provider=Local",
@@ -259,9 +259,23 @@ fn initialize_restores_a_member_without_data_and_leaves_one_that_has_it() {
             &cluster,
             &peers,
         ];
-        druid(&flags).env_remove("POD_NAME").output().unwrap()
+        druid(&flags)
+            .args(more)
+            .env_remove("POD_NAME")
+            .output()
+            .unwrap()
     };
-    let output = initialize();
+    let initialize = || initialize_with(&[]);
+
+    workdir.put(DELTA, b"truncated");
+    let refused = initialize();
+    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+    assert!(
+        stderr(&refused).contains("same flags and --accept-loss"),
+        "{refused:?}"
+    );
+
+    let output = initialize_with(&["--accept-loss"]);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     assert!(stderr(&output).contains("--max-fetchers"), "{output:?}");
     let restored = tree(&workdir.path("volume/data"));
@@ -269,6 +283,11 @@ fn initialize_restores_a_member_without_data_and_leaves_one_that_has_it() {
     let output = initialize();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     assert!(tree(&workdir.path("volume/data")) == restored);
+
+    // The accepted restore has started a timeline that is intact.
+    std::fs::remove_dir_all(workdir.path("volume/data")).unwrap();
+    let output = initialize();
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
 }
 
 /// gardenadm's configuration file has `https` client URLs, and its container has no certificates.

@@ -69,6 +69,8 @@ pub const VERIFICATION_SCHEDULE: &str = "druid.gardener.cloud/verification-sched
 
 /// Annotation of an `EtcdCopyBackupsTask`: the value `true` allows the copy although the target has backups that the
 /// source never had, which may be lost.
+///
+/// Annotation of an Etcd or an `EtcdOpsTask`: the full snapshot or the revision whose loss a restore accepts.
 pub const ACCEPT_LOSS: &str = "druid.gardener.cloud/accept-loss";
 
 /// Annotation of the webhook's certificate Secret: the operator issued the certificate and renews it.

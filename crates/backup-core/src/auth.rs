@@ -7,17 +7,76 @@ use std::fmt;
 use druid_etcd_format::bolt::{ReadAt, Row};
 use druid_etcd_format::mvcc::wire::Fields;
 use druid_etcd_format::mvcc::{WireError, auth, bucket};
+use druid_etcd_format::scan::is_restorable_row;
 use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
 
-use super::database::{self, CopyError};
+use super::database::{self, CopyError, Rows};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthState {
     /// etcd's auth revision, which counts the changes of users and roles.
     pub revision: u64,
     /// Whether authentication is enabled, if known. Enabling it does not change the auth revision.
     pub enabled: Option<bool>,
 }
+
+/// Everything that etcd stores about users, roles and authentication, as a restore copies it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct AuthTables {
+    pub state: AuthState,
+    pub names: UserNames,
+    pub(crate) buckets: BTreeMap<&'static [u8], Rows>,
+}
+
+/// The rows have the hashes of the passwords.
+impl fmt::Debug for AuthTables {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AuthTables")
+            .field("state", &self.state)
+            .finish_non_exhaustive()
+    }
+}
+
+impl AuthTables {
+    const BUCKETS: [&'static [u8]; 3] = [bucket::AUTH, bucket::AUTH_USERS, bucket::AUTH_ROLES];
+
+    /// Returns the tables of a cluster that never had a user or a role.
+    pub fn empty() -> Self {
+        Self {
+            state: AuthState::UNUSED,
+            names: StoredUsers::default().into(),
+            buckets: Self::BUCKETS.map(|name| (name, Rows::new())).into(),
+        }
+    }
+
+    /// Returns `None` if a row is corrupt, or cannot be read.
+    pub fn of_database<S: ReadAt + Copy>(source: S) -> Option<Self> {
+        let mut reader = database::open::<_, Infallible>(source).ok()?;
+
+        let mut buckets = BTreeMap::new();
+        for name in Self::BUCKETS {
+            let mut rows = Rows::new();
+            let copied = reader.rows(name, |row: Row<'_>| {
+                if !is_restorable_row(&row, None) {
+                    return Err(CorruptRow);
+                }
+                rows.insert(row.key.to_vec(), row.value.to_vec());
+                Ok(())
+            });
+            copied.ok()?;
+            buckets.insert(name, rows);
+        }
+
+        Some(Self {
+            state: AuthState::of_database(source).ok()?,
+            names: StoredUsers::of_database(source).ok()?.into(),
+            buckets,
+        })
+    }
+}
+
+struct CorruptRow;
 
 /// The users in a database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,7 +129,7 @@ impl AuthLoss {
 }
 
 /// Returns what a restore changes about the users. `current` is unknown without a quorum, as in a recovery. `taken_at` is
-/// the time of the full snapshot.
+/// the time of the full snapshot that has the restored users.
 pub fn users_warning(
     current: Option<&UserNames>,
     restored: &UserNames,
@@ -116,7 +175,7 @@ impl StoredUsers {
         source: S,
     ) -> Result<Self, CopyError<S::Error, Infallible>> {
         let (is_enabled, mut users) = (
-            AuthState::of_database(source)?.enabled == Some(true),
+            AuthState::of_database(source)?.is_enabled(),
             BTreeMap::new(),
         );
         database::open(source)?.rows(bucket::AUTH_USERS, |row: Row<'_>| {
@@ -171,6 +230,16 @@ impl AuthState {
             Ok::<(), CopyError<_, _>>(())
         })?;
         Ok(state)
+    }
+
+    pub fn is_enabled(self) -> bool {
+        self.enabled == Some(true)
+    }
+
+    /// Returns whether the same cluster reached `other` later. Disabling authentication raises the revision, and enabling it does not.
+    pub fn precedes(self, other: Self) -> bool {
+        let position = |state: Self| (state.revision.max(1), state.is_enabled());
+        position(self) < position(other)
     }
 
     /// Compares the current state with the stored one. An unknown stored switch counts as changed.

@@ -24,9 +24,9 @@ use super::timeline::TimelineId;
 pub use cut::Cut;
 pub use ranges::Range;
 pub(crate) use ranges::unbroken_ranges;
-pub use time::{ParseTimeError, lacks_zone, parse_time};
+pub use time::{ParseTimeError, parse_time};
 pub use unreachable::{Cause, Landmark, Nearest, Unreachable};
-pub use warning::TimeWarning;
+pub use warning::{DoubtfulTime, TimeWarning};
 
 /// Where a restore should end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,7 +23,7 @@
 //! | Earlier versions of keys, and deleted keys | Kept, unless [`Plan::retained`] omits them. See `selection`. |
 //! | Members and raft position | Replaced by those of the [`Plan`]. See `buckets`. |
 //! | Removed members, cluster version, storage version and alarms | Dropped. |
-//! | Users and roles | Those of the base, because deltas do not record them. [`Plan::omits_users`] drops them. |
+//! | Users and roles | Those of [`Plan::users`], or else those of the base. Deltas do not record them. |
 //! | Leases | Those of the base, and those of the keys that come from a delta or a rewound base. See `leases`. |
 //! | Compaction markers | Kept. [`Retained::LiveKeys`] raises them to the last revision. |
 //! | The origin of an earlier restore | Kept, unless [`Plan::origin`] replaces it. |

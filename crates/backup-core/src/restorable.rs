@@ -13,22 +13,25 @@
 //! 3. End the chain where overlapping snapshots differ, which is a loss too. See `overlaps`.
 //! 4. Refuse any loss that the user has not accepted.
 //!
-//! There is one exception. A base can lack rows although it is restorable. Another chain replaces it if that loses nothing;
-//! otherwise the restore uses the base, and reports what is missing. See `incomplete_base`.
+//! A base can lack rows although it is restorable. Another chain replaces it if that reaches as far; see `incomplete_base`.
+//!
+//! A route suffices for a query, which only warns about what it cannot see. A restore into a data directory also refuses
+//! an incomplete base and lost users (see `loss` and `users`), and a time that the backups do not prove.
 //!
 //! The listing is the only evidence of what was backed up, so a restore cannot notice that the very last snapshots were
-//! deleted. A restore to a time also depends on clocks; a [`TimeWarning`] reports the first reason to doubt them that is
-//! detected.
+//! deleted.
 //!
 //! # Reads
 //!
 //! Only reading an object proves that it is intact. The caller therefore calls [`RestoreRequest::next`], reads the
 //! requested objects, records the result in [`ReadSoFar`] and repeats. Most deltas are first read by the replay. If one is
-//! corrupt, or continues another history (see `continuity`), the caller discards the output, records the corruption and requests the next step again.
+//! corrupt, or continues another history (see `continuity`), the caller discards the output, records the corruption and
+//! requests the next step again.
 
 mod continuity;
 mod incomplete_base;
 mod latest;
+mod loss;
 mod overlaps;
 mod prediction;
 mod ranges;
@@ -37,6 +40,7 @@ mod second_history;
 mod targeted;
 #[cfg(test)]
 mod tests;
+mod users;
 
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
@@ -47,18 +51,12 @@ pub use super::point::read_so_far::{BaseFacts, ReadSoFar};
 use super::point::{Cause, Nearest, Target, TimeWarning, Unreachable};
 use super::timeline::TimelineId;
 pub use continuity::{ChainEnd, DeltaEnds, Discontinuity};
-pub use incomplete_base::{describe_corrupt_base, skipped_change_of_users};
+pub use incomplete_base::describe_corrupt_base;
+pub use loss::{DataLoss, InvalidLossId, Loss, LossId};
 pub use prediction::{BackupCoverage, coverage_by_name, pending_comparison, predict};
 pub use ranges::restorable_ranges;
 pub use refusal::Refusal;
-
-/// Whether a restore may end before its target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
-    Refused,
-    /// Restore as much as possible.
-    Accepted,
-}
+pub use users::{BackedUpUsers, FoundUsers, UserSelection, later_full_snapshots};
 
 /// Which full snapshot to restore from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -242,10 +240,10 @@ impl RestoreRequest {
         Ok(())
     }
 
-    /// Fails with the description of a data loss unless the user has accepted data loss.
+    /// Fails with the description of a data loss unless the user has accepted any data loss.
     fn require_accepted(&self, loss: &Refusal) -> Result<(), Refusal> {
         match self.loss {
-            Loss::Refused => Err(loss.clone()),
+            Loss::Refused | Loss::Only(_) => Err(loss.clone()),
             Loss::Accepted => Ok(()),
         }
     }

@@ -31,6 +31,7 @@ mod spare_space;
 pub(crate) mod survey;
 mod survey_error;
 pub mod upload;
+pub mod users;
 #[cfg(feature = "full")]
 pub mod verification;
 

@@ -4,27 +4,22 @@
 use std::io;
 use std::path::Path;
 
-use druid_backup_core::point::{ParseTimeError, lacks_zone, parse_time};
+use druid_backup_core::point::{ParseTimeError, parse_time};
 use druid_util::text::{self, decode};
 use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_saphyr::{Budget, Error, Options};
 
-use crate::{clock, output};
+use crate::clock;
 
 /// `serde_json` reads up to 128 levels, and a `List` adds two.
 const MAX_MANIFEST_DEPTH: usize = 130;
 
-/// Parses the value of a flag, and points out an assumed time zone.
+/// Parses the value of a flag.
 pub fn time(text: &str) -> Result<Timestamp, ParseTimeError> {
-    let time = parse_time(text, clock::now())?;
-    if lacks_zone(text) {
-        output::eprint_line(format_args!(
-            "druid: {text:?} has no time zone, and is read as UTC: {time}"
-        ));
-    }
-    Ok(time)
+    parse_time(text, clock::now(), TimeZone::system())
 }
 
 /// Reads a text file in UTF-8, or in UTF-16 with a byte order mark.

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Subcommand, ValueEnum};
+use druid_backup_core::restorable::LossId;
 use druid_backup_core::timeline::TimelineSelector;
 use druid_etcd::Endpoint;
 use druid_etcd::members::ConnectionArgs;
@@ -725,6 +726,12 @@ pub(super) struct RestoreArgs {
     /// The timeline to restore, as `druid inspect` lists it. Without a time or revision, restores its latest revision.
     #[arg(long, group = "point", value_name = "ID")]
     pub(super) timeline: Option<TimelineSelector>,
+    /// Also return users, roles and passwords to their earlier state. Default: keep the newest ones.
+    #[arg(long)]
+    pub(super) restore_users: bool,
+    /// Restore although this full snapshot is corrupt and data is lost. A refused restore names the snapshot.
+    #[arg(long, value_name = "SNAPSHOT")]
+    pub(super) accept_loss: Option<LossId>,
     /// Confirm the restore: all members are stopped, and later writes are rolled back.
     #[arg(long)]
     pub(super) confirm: bool,

@@ -23,9 +23,11 @@ pub(super) async fn run(cluster: &Cluster, args: &RestoreArgs) -> Result<(), Kub
         revision: args.to_revision,
         time: args.to_time.map(|it| it.to_string()),
         timeline: args.timeline.map(|it| it.to_string()),
+        restore_users: args.restore_users.then_some(true),
         timeouts: args.timeouts.config(),
     };
-    task::run(&cluster, &restore_task(&etcd.name, config), &args.waiting).await
+    let task = restore_task(&etcd.name, config, args.accept_loss);
+    task::run(&cluster, &task, &args.waiting).await
 }
 
 /// An interrupted command leaves its task running, and the operator rejects the task of a repeated command. Without

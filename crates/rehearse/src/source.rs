@@ -139,15 +139,14 @@ pub(super) fn warn(seeded: &Seeded, quota: u64, from: Version, to: Version) -> V
             object: object.to_string(),
             why: why.clone(),
         });
-    let lost = replayed.lost.iter().map(|it| Warning::Lost {
-        what: it.to_string(),
-    });
+    let lost = replayed.accepted_loss().map(|what| Warning::Lost { what });
     let general = warnings::of(database, quota, from, to);
     let users = replayed
-        .auth
+        .users
+        .state
         .filter(|it| it.differs_from(AuthState::UNUSED))
         .map(|_| Warning::UsersOmitted);
-    let all = lost.chain(damaged).chain(users).chain(general);
+    let all = lost.into_iter().chain(damaged).chain(users).chain(general);
     all.map(|it| it.problem()).collect()
 }
 

@@ -1,11 +1,14 @@
-//! The member Lease annotations for a single member that starts empty after losing its data.
+//! The member Lease annotations that allow a member to start without all of its data.
 //!
 //! Only the operator knows whether an Etcd has ever had a backup store or other members. It publishes its decision in the
-//! Lease, which outlasts the volume and changes without a restart. The sidecar reports each loss there.
+//! Lease, which outlasts the volume and changes without a restart. The sidecar reports each loss there. The operator also
+//! copies the Etcd's annotation [`ACCEPT_LOSS`] to the Leases, because a sidecar cannot read its Etcd.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
+use druid_api::names::ACCEPT_LOSS;
+use druid_backup_core::restorable::Loss;
 use druid_util::lines::{MAX_ERROR_CHARS, excerpt};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -46,6 +49,11 @@ impl DataPolicy {
         };
         json!({ "metadata": { "annotations": { DISPOSABLE: value } } })
     }
+}
+
+/// Returns the loss with which the member of a Lease may restore a backup.
+pub fn accepted_loss(lease: &Value) -> Loss {
+    Loss::from_annotation(lease["metadata"]["annotations"][ACCEPT_LOSS].as_str())
 }
 
 /// The JSON field names are a stored format.

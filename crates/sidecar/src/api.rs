@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_backup::metrics::{CONTENT_TYPE as METRICS_CONTENT_TYPE, SharedMetrics};
-use druid_backup::restore::replaced;
 use druid_backup_core::catalog::Detail;
 use druid_backup_core::snapshotter::Denial;
 use druid_backup_core::verification::{Cause, Verdict};
@@ -245,17 +244,10 @@ impl Api {
         };
         // A member with unreadable data can still test the backup.
         let cluster = self.data().cluster_id().await;
-        let users = self
-            .seed()
-            .blocking(|seed, _| Ok::<_, DataError>(replaced::users(&seed.dir)))
-            .await;
+        let replaced = self.seed().dir.clone();
         to_response(
             verifier
-                .restorable(
-                    target,
-                    cluster.unwrap_or_default(),
-                    users.unwrap_or_default(),
-                )
+                .restorable(target, cluster.unwrap_or_default(), replaced)
                 .await,
         )
     }
@@ -641,7 +633,11 @@ mod tests {
         let verifier = crate::verifier::Verifier::new(location, root.path().join("spool"), None);
 
         let result = verifier
-            .restorable(RestoreTarget::default(), None, None)
+            .restorable(
+                RestoreTarget::default(),
+                None,
+                crate::verifier::tests::no_data(),
+            )
             .await;
         let message = result.as_ref().unwrap_err().to_string();
         assert!(message.starts_with("no snapshots found"), "{message}");

@@ -145,6 +145,9 @@ pub struct Args {
     /// Allow a single member to start empty if its data is corrupt or lost and there is no backup
     #[arg(long)]
     pub(super) accept_empty_store: bool,
+    /// Only `druid initialize` has this flag, because a server would keep it for every later restore.
+    #[arg(skip)]
+    pub(super) accept_loss: bool,
     /// User name for etcd authentication. The user requires the root role
     #[arg(long, value_name = "NAME")]
     pub(super) etcd_username: Option<String>,
@@ -181,6 +184,9 @@ pub struct InitializeArgs {
     /// Validation mode: full checks every database page and the entire WAL, sanity is a quick check
     #[arg(long, default_value = "full", value_parser = ["full", "sanity"], value_name = "MODE")]
     pub(super) validation_mode: String,
+    /// Restore as much as possible if snapshots are corrupt or missing
+    #[arg(long)]
+    pub(super) accept_loss: bool,
     /// Name of the member
     #[arg(long, default_value = "default", value_name = "NAME")]
     pub(super) name: String,

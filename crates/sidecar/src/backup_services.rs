@@ -70,6 +70,7 @@ pub(super) fn restorer(
         spool: args.snapshots.restoration_temp_snapshots_dir.clone(),
         own_store: own_store.transpose()?,
         writer,
+        has_lease: args.enable_member_lease_renewal,
         meter: Arc::new(Meter::new(Channel::Log)),
     })
 }

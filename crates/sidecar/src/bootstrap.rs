@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use druid_backup::restore::fork::{ForkError, ForkLimits};
 use druid_backup_core::listing::Listing;
 use druid_backup_core::point;
+use druid_backup_core::restorable::Loss;
 use druid_backup_core::timeline::{Reason, SelectError, TimelineSelector};
 use druid_common::files::volume::VolumeSpace;
 use druid_etcd_format::Revision;
@@ -190,11 +191,13 @@ impl Bootstrap {
         &self,
         member: &RestoredMember,
         quota: Option<u64>,
+        accepted: Loss,
     ) -> Result<StagedRestore, BootstrapError> {
         let (source, listing) = Handle::current().block_on(self.open())?;
         let request = RestoreRequest {
             target: self.target,
             reason: Reason::Clone,
+            accepted,
             ..RestoreRequest::latest()
         };
         let quota = quota.unwrap_or(u64::MAX);

@@ -8,6 +8,7 @@ use druid_backup::commands::output::{self, Format, RestoreProgress};
 use druid_backup::commands::recipients::keep_recipients;
 use druid_backup::restore::compact::{CompactError, Compacted, compact};
 use druid_backup::restore::source::RestoreSource;
+use druid_backup::restore::users::Users;
 use druid_backup_core::point::Target;
 use druid_backup_core::restorable::{BaseChoice, Loss};
 use druid_backup_core::timeline::{SelectError, TimelineSelector};
@@ -180,6 +181,7 @@ async fn compact_latest(args: Args) -> Result<(Compacted, Leases), Error> {
             base_choice: BaseChoice::Newest,
             target: Target::Latest,
             loss: Loss::Refused,
+            users: Users::Newest { replaced: None },
             spool: &path,
         };
         let progress = RestoreProgress::start();

@@ -147,6 +147,8 @@ pub(crate) struct Initializer {
     /// Whether a restore or a rejoin waits for the member Lease.
     pub(crate) requires_lease: bool,
     pub(crate) accept_empty_store: bool,
+    /// `druid initialize --accept-loss`.
+    pub(crate) accepts_loss: bool,
 }
 
 /// Limits the log lines and Lease updates of a member that waits.

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_backup_core::restorable::Loss;
 use druid_backup_core::timeline::TimelineId;
 use druid_common::clock;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
-use druid_sidecar_core::data_loss::{DataPolicy, LossReport};
+use druid_sidecar_core::data_loss::{DataPolicy, LossReport, accepted_loss};
 use druid_sidecar_core::discovery::{LastRun, Responder};
 use druid_sidecar_core::initialize::LeaseInstruction;
 use druid_sidecar_core::lease::{self, LeaseState, RunHistory};
@@ -54,6 +55,7 @@ pub(super) struct MemberLease {
     pub(super) sharing: Sharing,
     pub(super) last_run: LastRun,
     pub(super) data_policy: DataPolicy,
+    pub(super) accepted_loss: Loss,
     pub(super) identity: LeaseIdentity,
 }
 
@@ -105,6 +107,7 @@ impl Leases {
             sharing: Sharing::default(),
             last_run: LastRun::default(),
             data_policy: DataPolicy::Protected,
+            accepted_loss: Loss::Refused,
         };
         let Some(api) = &self.api else {
             return unread(
@@ -120,6 +123,7 @@ impl Leases {
                 sharing: Sharing::of_lease(&lease),
                 last_run: LastRun::of(&lease),
                 data_policy: DataPolicy::from_lease(&lease),
+                accepted_loss: accepted_loss(&lease),
                 identity: LeaseIdentity::from_lease(&lease),
             },
             // The operator may create the Lease after the pod.

@@ -163,6 +163,7 @@ async fn initialize_once(args: &InitializeArgs) -> Result<bool, ServerError> {
     let source = source.or(&args.name, keys)?;
     let mut tasks = JoinSet::new();
     let mut server = args.server.clone();
+    server.accept_loss = args.accept_loss;
     // The start decision queries the cluster only for one of several members, or for a recovery order in
     // a Lease. Otherwise the file's client URLs are unused, and need no certificates: gardenadm mounts none.
     let is_single = source.read().is_ok_and(|file| !file.several());
@@ -326,6 +327,7 @@ impl Prepared {
             // Only the pods of a StatefulSet have a Service.
             requires_lease: args.enable_member_lease_renewal && !args.service_endpoints.is_empty(),
             accept_empty_store: args.accept_empty_store,
+            accepts_loss: args.accept_loss,
         }));
         Ok(Self {
             shared,

@@ -263,6 +263,8 @@ fn restore_request(instruction: &Instruction, reason: Reason) -> RestoreRequest 
             reason,
             task: plan.task,
             seen: plan.seen,
+            accepted: plan.loss,
+            restores_users: plan.restores_users,
         },
         // An older operator sends no plan.
         None => RestoreRequest {

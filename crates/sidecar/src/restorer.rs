@@ -2,8 +2,8 @@
 //!
 //! **Invariant:** a restore leaves the old data in place until its replacement is complete, and then moves it aside.
 //! [`fork::stage`] builds and verifies the new directory next to the old one, and uploads it to the member's store if
-//! there is one. The initialization then swaps in the [`StagedRestore`]. A backup that cannot reach the target fails the
-//! restore: the sidecar never accepts a loss by itself.
+//! there is one. The initialization then swaps in the [`StagedRestore`]. A backup that lacks data fails the restore: the
+//! sidecar never accepts a loss by itself.
 //!
 //! A restore task can have the directory [`prepared`] while the old cluster still serves.
 
@@ -15,14 +15,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_api::names::ACCEPT_LOSS;
 use druid_backup::meter::Meter;
 use druid_backup::restore::database::Replayed;
 use druid_backup::restore::fork::{self, Fork, ForkError};
 use druid_backup::restore::progress::{Observer, Progress};
 use druid_backup::restore::source::RestoreSource;
+use druid_backup::restore::users::Users;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::point;
-use druid_backup_core::restorable::{BaseChoice, Loss};
+use druid_backup_core::restorable::{BaseChoice, DataLoss, Loss};
 use druid_backup_core::timeline::{Reason, TaskFingerprint, TimelineId};
 use druid_common::clock;
 use druid_etcd::data_dir::{DataDir, DataDirError, StagedDataDir};
@@ -67,6 +69,9 @@ pub(crate) struct RestoreRequest {
     pub(crate) task: Option<TaskFingerprint>,
     /// The highest revision that a client is known to have seen.
     pub(crate) seen: Revision,
+    pub(crate) accepted: Loss,
+    /// Whether the users and roles return to those of the full snapshot.
+    pub(crate) restores_users: bool,
 }
 
 impl RestoreRequest {
@@ -77,6 +82,8 @@ impl RestoreRequest {
             reason: Reason::Restore,
             task: None,
             seen: Revision::FIRST,
+            accepted: Loss::Refused,
+            restores_users: false,
         }
     }
 
@@ -86,6 +93,7 @@ impl RestoreRequest {
             timeline: Some(target.timeline?.0),
             target: point::Target::Revision(target.revision?),
             reason: Reason::PointInTime,
+            restores_users: target.restores_users,
             ..Self::latest()
         })
     }
@@ -110,6 +118,8 @@ pub(crate) struct Restorer {
     pub(crate) own_store: Option<Location>,
     /// `<namespace>/<Etcd name>`.
     pub(crate) writer: Option<String>,
+    /// Whether the member has a Lease, through which an annotation of the Etcd reaches it.
+    pub(crate) has_lease: bool,
     /// Has the stage of the running restore.
     pub(crate) meter: Arc<Meter>,
 }
@@ -122,6 +132,11 @@ pub(super) enum RestorerError {
     Identity(#[from] IdentityError),
     #[error(transparent)]
     Fork(#[from] ForkError),
+    /// The command precedes the description, which a condition may truncate.
+    #[error(
+        "the backup is damaged; to restore it with a data loss, run {command}; the loss: {loss}"
+    )]
+    Loss { loss: DataLoss, command: String },
     #[error(transparent)]
     DataDir(#[from] DataDirError),
 }
@@ -155,7 +170,8 @@ impl Restorer {
 
         let identity = new_cluster_identity(member)?;
         let log = RestoreLog(&self.meter);
-        let forked = fork::stage(&source, &identity, &fork, &self.dir, &log)?;
+        let forked = fork::stage(&source, &identity, &fork, &self.dir, &log)
+            .map_err(|error| self.with_remedy(error))?;
 
         let report = RestoreReport {
             timeline: forked.timeline,
@@ -165,6 +181,21 @@ impl Restorer {
             dir: forked.staged,
             report,
         })
+    }
+
+    fn with_remedy(&self, error: ForkError) -> RestorerError {
+        let Some(loss) = error.unaccepted_loss().cloned() else {
+            return error.into();
+        };
+
+        let command = match self.writer.as_deref().and_then(|it| it.split_once('/')) {
+            Some((namespace, etcd)) if self.has_lease => format!(
+                "`kubectl annotate etcd {etcd} -n {namespace} --overwrite {ACCEPT_LOSS}={}`",
+                loss.id
+            ),
+            Some(_) | None => "`druid initialize` with the same flags and --accept-loss".to_owned(),
+        };
+        RestorerError::Loss { loss, command }
     }
 
     fn source<'a>(
@@ -180,7 +211,8 @@ impl Restorer {
             listing,
             base_choice: BaseChoice::Newest,
             target: request.target,
-            loss: Loss::Refused,
+            loss: replay_loss(request.target),
+            users: users(request.restores_users, &self.dir),
             spool: &self.spool,
         }
     }
@@ -192,7 +224,28 @@ impl Restorer {
             task: request.task,
             writer: self.writer.clone(),
             seen: request.seen,
+            accepted: request.accepted,
             limits,
+        }
+    }
+}
+
+/// A replay to the latest revision continues as far as it can, so that a refusal names a revision that is proven to be
+/// restorable. The refusal of another target names the nearest ones.
+pub(crate) fn replay_loss(target: point::Target) -> Loss {
+    match target {
+        point::Target::Latest => Loss::Accepted,
+        point::Target::Revision(_) | point::Target::Time(_) => Loss::Refused,
+    }
+}
+
+/// Returns the users for a restore that replaces `dir`.
+pub(crate) fn users(restores_users: bool, dir: &DataDir) -> Users<'_> {
+    if restores_users {
+        Users::OfBase
+    } else {
+        Users::Newest {
+            replaced: Some(dir),
         }
     }
 }
@@ -209,6 +262,10 @@ fn log_and_report(replayed: &Replayed, reason: Reason) -> RestoreReport {
     );
     if let Some(time_warning) = &replayed.time_warning {
         tracing::warn!(%time_warning, "the restored revision may not match the target time");
+    }
+
+    if let Some(loss) = replayed.accepted_loss() {
+        tracing::warn!(loss, "restored with an accepted data loss");
     }
 
     let last_snapshot = chain

@@ -24,6 +24,7 @@ use druid_backup::restore::fork::{self, Fork, ForkError};
 use druid_backup::restore::progress::Unobserved;
 use druid_backup::restore::read::ReadError;
 use druid_backup::restore::source::RestoreSource;
+use druid_backup::restore::users::Users;
 use druid_backup_core::history::Fingerprint;
 use druid_backup_core::listing::Object;
 use druid_backup_core::point::Target;
@@ -177,7 +178,13 @@ impl Seed {
         }
 
         // A full snapshot can have more revisions than its name shows.
-        let replayed = store.test_restore(runtime, &listing, Target::Latest, &*self.meter)?;
+        let replayed = store.test_restore(
+            runtime,
+            &listing,
+            Target::Latest,
+            Users::OfBase,
+            &*self.meter,
+        )?;
         if replayed.point.revision < tested {
             return Err(SeedError::StoreEndsEarly { tested });
         }
@@ -203,6 +210,7 @@ impl Seed {
             base_choice: BaseChoice::Newest,
             target: Target::Latest,
             loss: Loss::Refused,
+            users: Users::OfBase,
             spool,
         };
 
@@ -212,6 +220,8 @@ impl Seed {
             task: None,
             writer: self.store.as_ref().and_then(|store| store.writer.clone()),
             seen: seen.max(applied.revision),
+            // The recovery continues with this data in any case, and the bump loses nothing that the data has.
+            accepted: Loss::Accepted,
             limits: fork::ForkLimits::default(),
         };
         let identity = new_cluster_identity(member)?;

@@ -10,15 +10,18 @@ use druid_backup::restore::base::BaseDownload;
 use druid_backup::restore::database::{self, Replayed, RestoreError};
 use druid_backup::restore::progress::{BesideEtcd, Observer};
 use druid_backup::restore::read::ReadError;
+use druid_backup::restore::replaced;
 use druid_backup::restore::source::RestoreSource;
+use druid_backup::restore::users::Users;
 use druid_backup::restore::verification::{ComparedMember, RestoreTest};
-use druid_backup_core::auth::{UserNames, users_warning};
+use druid_backup_core::auth::users_warning;
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::names::Kind;
 use druid_backup_core::point::Target;
 use druid_backup_core::replay::Plan;
-use druid_backup_core::restorable::{BaseChoice, Loss};
+use druid_backup_core::restorable::BaseChoice;
 use druid_backup_core::verification::{ScratchBudget, Verdict};
+use druid_etcd::data_dir::DataDir;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_sidecar_core::recovery::lineage::own_timeline;
@@ -29,6 +32,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::private_dir::create_private_dir;
+use super::restorer::{replay_loss, users};
 use super::snapshot_error::{BackupDamage, NoSnapshot, SnapshotFailure};
 
 #[derive(Clone, Debug)]
@@ -137,12 +141,12 @@ impl Verifier {
 
     /// Runs a test restore for a member of `cluster`. Returns `revision`, `point`, `cluster`, `base`, `deltas`,
     /// `writtenAt` of the last snapshot, and the database's `bytes`. Fails with [`NoSnapshot::Damaged`] if the content
-    /// of the store prevents the restore. A `warning` reports the loss of any `current_users`.
+    /// of the store prevents the restore. `loss` has the keys or users that the result lacks. `replaced` is the member's data.
     pub(crate) async fn restorable(
         &self,
         wanted: RestoreTarget,
         cluster: Option<ClusterId>,
-        current_users: Option<UserNames>,
+        replaced: DataDir,
     ) -> Result<Value, NoSnapshot> {
         self.run_exclusively(move |this, runtime, listing| {
             let timeline = match wanted.timeline {
@@ -152,8 +156,18 @@ impl Verifier {
             let timeline = timeline.map_err(BackupDamage::Timeline)?;
             let listing = listing.on(timeline);
             let meter = Meter::new(Channel::Log);
-            let replayed =
-                this.test_restore(runtime, &listing, wanted.target(), &BesideEtcd(&meter))?;
+            let users = users(wanted.restores_users, &replaced);
+            let replayed = this.test_restore(
+                runtime,
+                &listing,
+                wanted.target(),
+                users,
+                &BesideEtcd(&meter),
+            )?;
+            replayed
+                .require_proven_time(&listing)
+                .map_err(BackupDamage::Refused)?;
+
             let chain = &replayed.chain;
             let newest = chain.deltas.last().map_or(&chain.base, |it| &it.object);
             let tasks = listing
@@ -172,7 +186,8 @@ impl Verifier {
                 "writtenAt": newest.key.name.created().time().to_string(),
                 "bytes": replayed.bytes,
                 "baseBytes": replayed.base.bytes,
-                "warning": warning(&replayed, current_users.as_ref()),
+                "warning": warning(&replayed, &replaced),
+                "loss": replayed.loss_in_snapshots(),
             }))
         })
         .await
@@ -213,12 +228,13 @@ impl Verifier {
         Ok(json!(result))
     }
 
-    /// Runs a [test restore](database::test), which accepts no loss.
+    /// Runs a [test restore](database::test), which must reach its target.
     pub(super) fn test_restore(
         &self,
         runtime: &Handle,
         listing: &Listing,
         target: Target,
+        users: Users<'_>,
         progress: &dyn Observer,
     ) -> Result<Replayed, NoSnapshot> {
         create_private_dir(&self.spool).map_err(SnapshotFailure::Spool)?;
@@ -228,21 +244,18 @@ impl Verifier {
             listing,
             base_choice: BaseChoice::Newest,
             target,
-            // The refusal below then names a revision that is proven to be restorable.
-            loss: if matches!(target, Target::Latest) {
-                Loss::Accepted
-            } else {
-                Loss::Refused
-            },
+            loss: replay_loss(target),
+            users,
             spool: &self.spool,
         };
 
         let plan = Plan::without_members().compacted(None);
         let replayed = database::test(&source, &plan, progress).map_err(|error| match error {
             RestoreError::Refused(refusal) => NoSnapshot::Damaged(BackupDamage::Refused(refusal)),
-            RestoreError::Store(_) | RestoreError::Disk { .. } | RestoreError::Plan(_) => {
-                NoSnapshot::Failed(SnapshotFailure::Restore(error))
-            }
+            RestoreError::Loss(_)
+            | RestoreError::Store(_)
+            | RestoreError::Disk { .. }
+            | RestoreError::Plan(_) => NoSnapshot::Failed(SnapshotFailure::Restore(error)),
         })?;
         match replayed.lost {
             Some(lost) => Err(NoSnapshot::Damaged(BackupDamage::Partial {
@@ -255,11 +268,12 @@ impl Verifier {
 }
 
 /// Joins the warnings of a test restore into the one field that every operator copies to the task's status.
-fn warning(replayed: &Replayed, current_users: Option<&UserNames>) -> Option<String> {
+fn warning(replayed: &Replayed, replaced: &DataDir) -> Option<String> {
     let mut warnings = Vec::from_iter(replayed.base_warning());
-    if let Some(restored) = &replayed.users {
-        let taken_at = replayed.chain.base.key.name.created().time();
-        warnings.extend(users_warning(current_users, restored, taken_at));
+    if let (Some(restored), Some(snapshot)) = (&replayed.users.names, &replayed.users.snapshot) {
+        let current = replaced::users(replaced).map(|users| users.tables.names);
+        let taken_at = snapshot.name.created().time();
+        warnings.extend(users_warning(current.as_ref(), restored, taken_at));
     }
     warnings.extend(replayed.time_warning.as_ref().map(ToString::to_string));
 
@@ -274,7 +288,7 @@ fn last(object: &Object) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::fs;
     use std::ops::Range;
     use std::path::Path;
@@ -288,6 +302,10 @@ mod tests {
     use super::*;
 
     const FULL: &str = "Full-00000000-00000007-10.gz";
+
+    pub(crate) fn no_data() -> DataDir {
+        DataDir::new(Path::new("/nonexistent/new.etcd")).unwrap()
+    }
 
     /// A store whose reads block until the gate is open.
     #[derive(Debug)]
@@ -346,7 +364,7 @@ mod tests {
         store.reached.acquire().await.unwrap().forget();
         assert!(matches!(
             verifier
-                .restorable(RestoreTarget::default(), None, None)
+                .restorable(RestoreTarget::default(), None, no_data())
                 .await,
             Err(NoSnapshot::Busy)
         ));
@@ -355,7 +373,7 @@ mod tests {
         assert!(first.await.unwrap_err().is_cancelled());
         assert!(matches!(
             verifier
-                .restorable(RestoreTarget::default(), None, None)
+                .restorable(RestoreTarget::default(), None, no_data())
                 .await,
             Err(NoSnapshot::Busy)
         ));
@@ -368,7 +386,7 @@ mod tests {
         };
         assert!(matches!(read, Err(NoSnapshot::Failed(_))), "{read:?}");
         let restorable = verifier
-            .restorable(RestoreTarget::default(), None, None)
+            .restorable(RestoreTarget::default(), None, no_data())
             .await;
         assert!(
             matches!(restorable, Err(NoSnapshot::Damaged(_))),
@@ -416,7 +434,7 @@ mod tests {
     async fn full_disk_is_not_reported_as_a_corrupt_backup() {
         let spool = tempfile::tempdir().unwrap();
         genuine(spool.path())
-            .restorable(RestoreTarget::default(), None, None)
+            .restorable(RestoreTarget::default(), None, no_data())
             .await
             .unwrap();
         let output = Command::new("sh")
@@ -439,7 +457,7 @@ mod tests {
     async fn in_the_child_there_is_no_room() {
         let spool = std::env::var(CRAMPED).unwrap();
         let tried = genuine(Path::new(&spool))
-            .restorable(RestoreTarget::default(), None, None)
+            .restorable(RestoreTarget::default(), None, no_data())
             .await;
         let Err(NoSnapshot::Failed(why)) = tried else {
             panic!("{tried:?}");

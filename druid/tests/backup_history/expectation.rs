@@ -13,7 +13,7 @@ pub(super) struct Expectation {
     /// The states that are a right result.
     pub(super) states: Vec<usize>,
     pub(super) may_refuse: bool,
-    /// Whether a warning excuses another state. Nothing excuses data that never existed.
+    /// Whether the warning about a target after the last backup excuses another state. Nothing excuses data that never existed.
     may_warn: bool,
 }
 
@@ -91,7 +91,7 @@ impl World {
         let equal: Vec<_> = (0..states.len())
             .filter(|it| states[*it].data == data)
             .collect();
-        let warned = exit.stderr.to_lowercase().contains("warning");
+        let warned = exit.stderr.contains("any later writes are missing");
         // A killed process may not have printed its warning yet.
         let is_excused = expected.may_warn && (warned || exit.code.is_none());
         let right = equal.iter().find(|it| expected.states.contains(it));

@@ -42,7 +42,6 @@ fn flags_without_effect_are_reported() {
         ("restore", "store", "--skip-hash-check"),
         ("restore", "store", "--max-fetchers=6"),
         ("restore", "store", "--initial-memory-map-size=1024"),
-        ("restore", &file, "--accept-loss"),
         ("restore", &file, "--lease-ttl=7"),
         ("inspect", "store", "--store-endpoint-override=unused"),
         ("verify", "store", "--max-parallel-chunk-uploads=2"),

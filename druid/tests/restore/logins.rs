@@ -8,7 +8,9 @@ use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Client, Login};
 use tempfile::TempDir;
 use test_support::etcd::{Cluster, Node, Release};
-use test_support::workdir::{druid, json, stderr, succeed};
+use test_support::etcd_gateway as gateway;
+use test_support::snapshotter::{Live, restored_with_defaults};
+use test_support::workdir::{Workdir, druid, files, json, stderr, succeed};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -141,15 +143,73 @@ async fn separately_restored_members_share_a_higher_raft_index() {
 }
 
 #[tokio::test]
-async fn restore_warns_about_dropped_users_and_disabled_authentication() {
-    const WARNING: &str = "drops 1 of etcd's users and disables authentication";
+async fn restore_keeps_the_authentication_that_only_the_replaced_data_has() {
     let mut cluster = prepare(Release::V3_5_27, 1);
     start(&mut cluster);
     let backup = save(&cluster).await;
     enable_authentication(&cluster).await;
     cluster.nodes[0].stop();
 
-    let output = restore(backup.path(), &cluster, &cluster.nodes[0], &[]);
-    assert_eq!(stderr(&output).matches(WARNING).count(), 1, "{output:?}");
-    assert!(json(&output)["warnings"].to_string().contains(WARNING));
+    restore(backup.path(), &cluster, &cluster.nodes[0], &[]);
+    start(&mut cluster);
+    assert!(
+        client(&cluster, None)
+            .put(b"k", b"v", None, TIMEOUT)
+            .await
+            .is_err()
+    );
+    client(&cluster, Some(&root()))
+        .put(b"k", b"v", None, TIMEOUT)
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn earlier_revision_has_the_newest_password_unless_a_base_is_named() {
+    const WARNING: &str = "drops 1 of etcd's users and disables authentication";
+    let mut live = Live {
+        etcd: prepare(Release::V3_5_27, 1),
+        workdir: Workdir::new(),
+    };
+    start(&mut live.etcd);
+    gateway::put(live.url(), "k", b"wanted");
+    live.once("full");
+    let base = files(&live.store())
+        .into_keys()
+        .find(|it| it.to_string_lossy().contains("Full-"));
+    gateway::put(live.url(), "k", b"mistake");
+    enable_authentication(&live.etcd).await;
+    let store = live.workdir.text("store");
+    succeed(&mut druid(&[
+        "snapshot",
+        "--once=full",
+        &store,
+        "--user=root:secret",
+        "-e",
+        live.url(),
+    ]));
+
+    // The directory is new, so only the later snapshot has the users.
+    let restored = restored_with_defaults(
+        live.workdir.restore_command(&["--to-revision=2"]),
+        Release::V3_5_27,
+    );
+    assert!(
+        client(&restored, None)
+            .put(b"k", b"v", None, TIMEOUT)
+            .await
+            .is_err()
+    );
+    client(&restored, Some(&root()))
+        .put(b"k", b"v", None, TIMEOUT)
+        .await
+        .unwrap();
+
+    live.etcd.nodes[0].stop();
+    let mut older = druid(&["restore", &store, "--to-revision=2", "--base"]);
+    older
+        .arg(base.unwrap())
+        .arg("--data-dir")
+        .arg(&live.etcd.nodes[0].data);
+    assert_eq!(stderr(&succeed(&mut older)).matches(WARNING).count(), 1);
 }

@@ -27,6 +27,9 @@ pub struct RestoreConfig {
     /// Timeline to restore, as `druid inspect` lists it. Without `revision` and `time`, its latest revision is
     /// restored. Default: the timeline that the Etcd was on at that revision or time.
     pub timeline: Option<String>,
+    /// Whether users, roles and passwords also return to their earlier state, which is that of the full snapshot before the
+    /// target. By default, the newest ones are kept.
+    pub restore_users: Option<bool>,
     #[serde(flatten)]
     pub timeouts: RecoveryTimeouts,
 }
@@ -46,7 +49,7 @@ pub struct RestoreResult {
     pub last_write: Option<String>,
     /// Time of the first write that is rolled back, if the backups record it.
     pub next_write: Option<String>,
-    /// Why the restored state may not be the requested one: lost users or authentication, a gap, or wrong clocks.
+    /// What to check after the restore, such as dropped users, or a target after the last backup.
     pub warning: Option<String>,
     /// Timeline that has the state from before the restore.
     pub previous_timeline: Option<String>,

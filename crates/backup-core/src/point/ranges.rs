@@ -1,7 +1,7 @@
 //! The revision ranges that a timeline can restore.
 
 use druid_etcd_format::Revision;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::read_so_far::ReadSoFar;
@@ -33,8 +33,14 @@ impl Range {
     /// Moves the start from the date of the base to the first time that a restore resolves within this range.
     fn with_restorable_start(self, listing: &Listing) -> Self {
         // The time in a name is rounded down, so it can precede the last write in the base.
-        let after_base = self.from.checked_add(NAME_PRECISION).unwrap_or(self.from);
-        let from = not_before_timeline(listing, after_base.min(self.until));
+        let after_base = |margin| self.from.checked_add(margin).unwrap_or(self.from);
+        let mut start = after_base(NAME_PRECISION).min(self.until);
+
+        // The base's own second is doubtful. The next one is restorable unless a gap follows.
+        if listing.timeline().last() <= Some(self.last) {
+            start = start.max(after_base(SignedDuration::from_secs(1)));
+        }
+        let from = not_before_timeline(listing, start);
         Self {
             from,
             until: self.until.max(from),

@@ -7,7 +7,6 @@ use druid_etcd_format::scan::Findings;
 
 use super::cut::Cut;
 use crate::agreement::{Agreement, Comparison};
-use crate::auth::AuthState;
 use crate::listing::{Listing, Object};
 use crate::names::Key;
 
@@ -18,8 +17,6 @@ pub struct ReadSoFar {
     pub actual_revisions: BTreeMap<Key, Revision>,
     /// The compaction revision of full snapshots, which is the lowest revision that they can restore.
     pub compacted: BTreeMap<Key, Revision>,
-    /// The users and roles of full snapshots.
-    pub auth: BTreeMap<Key, AuthState>,
     /// Corrupt objects that a restore cannot use, each with the reason.
     pub damaged: BTreeMap<Key, String>,
     /// The findings in full snapshots that are corrupt, but that a restore can use.
@@ -38,8 +35,6 @@ pub struct ReadSoFar {
 #[derive(Clone, Debug)]
 pub struct BaseFacts {
     pub revision: Revision,
-    /// `None` if corruption hides the state.
-    pub auth: Option<AuthState>,
     pub findings: Findings,
 }
 
@@ -59,9 +54,6 @@ impl ReadSoFar {
     pub fn record_base(&mut self, key: &Key, facts: BaseFacts) {
         self.actual_revisions.insert(key.clone(), facts.revision);
 
-        if let Some(auth) = facts.auth {
-            self.auth.insert(key.clone(), auth);
-        }
         if !facts.findings.is_empty() {
             self.tolerated.insert(key.clone(), facts.findings);
         }

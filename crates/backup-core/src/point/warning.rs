@@ -1,11 +1,13 @@
 //! Judges whether the backups prove that a revision was current at a time.
 //!
-//! A warning neither refuses a restore nor changes its revision. Only the first warning that applies is reported.
+//! A warning never changes the revision. A query prints it, and a restore refuses a [`DoubtfulTime`]. Only the first warning that
+//! applies is reported.
 
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
 use thiserror::Error;
 
+use super::Point;
 use super::read_so_far::ReadSoFar;
 use crate::clock_skew::NAME_PRECISION;
 use crate::listing::{LEADER_CHANGE_TOLERANCE, Listing, Object};
@@ -40,6 +42,44 @@ pub enum TimeWarning {
     SameSecond,
 }
 
+/// The refusal of a time at which any of several revisions may have been the latest.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error(
+    "{warning}; the nearest candidates are revisions {earliest} to {latest}: restore one with --timeline {} --to-revision {}",
+    found.timeline,
+    found.revision
+)]
+pub struct DoubtfulTime {
+    warning: TimeWarning,
+    found: Point,
+    earliest: Revision,
+    latest: Revision,
+}
+
+impl DoubtfulTime {
+    /// Returns `None` for a target after the last change, because an idle cluster must be restorable to any time.
+    pub fn new(listing: &Listing, warning: &TimeWarning, found: Point) -> Option<Self> {
+        let listing = listing.on(found.timeline);
+        let ends = || listing.snapshots().iter().map(Object::last_revision);
+        let restored = found.revision;
+        let previous_end = ends().filter(|end| *end < restored).max();
+        let next_end = ends().filter(|end| *end > restored).min();
+
+        let (earliest, latest) = match warning {
+            TimeWarning::Lag { .. } => return None,
+            TimeWarning::Outage { .. } | TimeWarning::NoTimestamps { .. } => (None, next_end),
+            TimeWarning::SameSecond => (previous_end.or(Some(Revision::FIRST)), None),
+            TimeWarning::Clock { .. } => (previous_end, next_end),
+        };
+        Some(Self {
+            warning: warning.clone(),
+            found,
+            earliest: earliest.unwrap_or(restored),
+            latest: latest.unwrap_or(restored),
+        })
+    }
+}
+
 impl TimeWarning {
     /// Checks the revision that the search has found for `target` in the selected timeline.
     pub(crate) fn find(
@@ -72,7 +112,7 @@ impl TimeWarning {
             return Some(Self::Clock { object });
         }
 
-        if boundary.is_full_snapshot_of_same_second() {
+        if boundary.is_full_snapshot_of_same_second() && !boundary.excludes_later_writes() {
             return Some(Self::SameSecond);
         }
 
@@ -174,6 +214,21 @@ impl<'a> Boundary<'a> {
                 .is_some_and(|date| date.as_second() == self.target.as_second())
     }
 
+    /// Returns whether other evidence than its name shows that `before` has no write from after the target.
+    fn excludes_later_writes(&self) -> bool {
+        let first_revision = self
+            .listing
+            .timeline()
+            .bumped_to()
+            .unwrap_or(Revision::FIRST);
+        let precedes_all_writes = self.restored == first_revision;
+
+        // Most object stores truncate an upload time to seconds too.
+        let is_uploaded_before =
+            |upload: Timestamp| upload.subsec_nanosecond() != 0 && upload <= self.target;
+        precedes_all_writes || self.listing.latest_upload().is_some_and(is_uploaded_before)
+    }
+
     /// Returns the earliest date of those `snapshots` that end at the same revision as `before`.
     fn earliest_date_among(
         &self,
@@ -198,6 +253,30 @@ impl<'a> Boundary<'a> {
 mod tests {
     use super::*;
     use crate::names::Prefix;
+
+    #[test]
+    fn full_snapshot_of_the_same_second_is_proven_by_its_upload_or_its_revision() {
+        let at = |millisecond| Timestamp::from_millisecond(millisecond).unwrap();
+        for (revision, uploaded, is_doubtful) in [
+            (7, 9_200, false),
+            (7, 9_700, true),
+            (7, 9_000, true),
+            (1, 9_700, false),
+        ] {
+            let key = format!("v2/Full-00000000-{revision:08}-9");
+            let listing = Listing::read(&Prefix::default(), [(key.as_str(), Some(1))])
+                .with_upload_times(&[(key.as_str(), at(uploaded))].into());
+            let found = Revision::new(revision).unwrap();
+
+            let warning = TimeWarning::find(&listing, &ReadSoFar::default(), at(9_500), found);
+
+            assert_eq!(
+                warning == Some(TimeWarning::SameSecond),
+                is_doubtful,
+                "{revision} {uploaded}"
+            );
+        }
+    }
 
     #[test]
     fn two_deltas_that_disagree_about_the_date_of_a_revision_cause_a_warning() {

@@ -83,10 +83,8 @@ fn replaced_buckets(plan: &Plan) -> BTreeMap<&'static [u8], Rows> {
         (bucket::ALARM, Rows::new()),
     ]);
 
-    if plan.omits_users {
-        for name in [bucket::AUTH, bucket::AUTH_USERS, bucket::AUTH_ROLES] {
-            replaced.insert(name, Rows::new());
-        }
+    if let Some(users) = &plan.users {
+        replaced.extend(users.buckets.clone());
     }
 
     if let Some(origin) = plan.origin {

@@ -7,6 +7,7 @@ use std::num::{NonZeroU32, NonZeroU64};
 use druid_etcd_format::Revision;
 
 use super::selection::Retained;
+use crate::auth::AuthTables;
 use crate::origin::Origin;
 use crate::timeline::REVISION_BUMP;
 
@@ -27,8 +28,8 @@ pub struct Plan {
     pub retained: Retained,
     /// Replaces the origin of the base.
     pub origin: Option<Origin>,
-    /// Disables authentication, and omits the users and roles.
-    pub omits_users: bool,
+    /// Replaces the users and roles of the base.
+    pub users: Option<AuthTables>,
 }
 
 /// Increases the revision. [`Plan::compacted`] also marks all earlier revisions as compacted, so that no client resumes
@@ -75,7 +76,7 @@ impl Plan {
             bump: None,
             retained: Retained::Everything,
             origin: None,
-            omits_users: false,
+            users: None,
         }
     }
 

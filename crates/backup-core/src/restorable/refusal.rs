@@ -5,7 +5,7 @@ use thiserror::Error;
 
 use crate::listing;
 use crate::names::Key;
-use crate::point::Unreachable;
+use crate::point::{DoubtfulTime, Unreachable};
 use crate::timeline::{SelectError, TimelineId};
 
 /// Why a restore is refused.
@@ -18,6 +18,8 @@ pub enum Refusal {
     Timeline(#[from] SelectError),
     #[error(transparent)]
     Unreachable(Box<Unreachable>),
+    #[error(transparent)]
+    DoubtfulTime(Box<DoubtfulTime>),
     /// The selected timeline has no intact full snapshot. Another timeline has different data, so it is no fallback.
     #[error(
         "timeline {timeline} cannot be restored: {cause}; timeline {other} has a full snapshot of another state: \
@@ -88,6 +90,15 @@ pub enum Refusal {
 impl Refusal {
     /// Describes a loss that the user has accepted, so without the advice to accept it.
     pub fn accepted_loss(&self) -> String {
+        self.describe_loss("was restored")
+    }
+
+    /// Describes a loss for a caller that has its own way to accept it.
+    pub fn pending_loss(&self) -> String {
+        self.describe_loss("can be restored")
+    }
+
+    fn describe_loss(&self, outcome: &str) -> String {
         match self {
             Self::Disputed {
                 one,
@@ -95,7 +106,7 @@ impl Refusal {
                 revision,
                 reached,
             } => format!(
-                "{one} and {other} differ at revision {revision}, so only revision {reached} was restored"
+                "{one} and {other} differ at revision {revision}, so only revision {reached} {outcome}"
             ),
             Self::Damaged {
                 object,
@@ -103,19 +114,20 @@ impl Refusal {
                 reached,
                 goal,
             } => format!(
-                "{object}: {why}; the backups reach revision {goal}, but only revision {reached} was restored"
+                "{object}: {why}; the backups reach revision {goal}, but only revision {reached} {outcome}"
             ),
             Self::Hole {
                 missing_from,
                 missing_to,
                 next,
             } => format!(
-                "revisions {missing_from} to {missing_to} are missing before {next}; only revision {} was restored",
+                "revisions {missing_from} to {missing_to} are missing before {next}; only revision {} {outcome}",
                 missing_from.get() - 1
             ),
             Self::Nothing(_)
             | Self::Timeline(_)
             | Self::Unreachable(_)
+            | Self::DoubtfulTime(_)
             | Self::NoBaseOnTimeline { .. }
             | Self::NoBase { .. }
             | Self::NoSuchBase { .. }

@@ -17,6 +17,7 @@ use crate::restore::database::RestoreError;
 use crate::restore::keyspace::{Keyspace, RecordFilter};
 use crate::restore::progress::{Observer, Progress};
 use crate::restore::source::RestoreSource;
+use crate::restore::users::Users;
 
 /// Exit code for a key or an object that does not exist at the target.
 pub(super) const EXIT_NOT_FOUND: u8 = 3;
@@ -142,6 +143,7 @@ impl KeyReader {
             base_choice: BaseChoice::Newest,
             target,
             loss: Loss::Refused,
+            users: Users::OfBase,
             spool: &self.directory,
         }
     }
@@ -228,7 +230,10 @@ impl KeyReader {
             RestoreError::Refused(Refusal::Hole { missing_from, .. }) => {
                 ("missing", missing_from.get() - 1)
             }
-            RestoreError::Refused(_) | RestoreError::Store(_) | RestoreError::Plan(_) => {
+            RestoreError::Refused(_)
+            | RestoreError::Loss(_)
+            | RestoreError::Store(_)
+            | RestoreError::Plan(_) => {
                 return KeyReadError::Restore(self.input.naming.apply(&error.to_string()));
             }
         };

@@ -29,6 +29,7 @@ use crate::meter::{Channel, Meter};
 use crate::restore::data_dir::restore;
 use crate::restore::progress::Observer;
 use crate::restore::source::RestoreSource;
+use crate::restore::users::Users;
 
 #[derive(Debug, Error)]
 enum Error {
@@ -110,6 +111,13 @@ async fn restored(args: Args) -> Result<Report, Error> {
                 Loss::Accepted
             } else {
                 Loss::Refused
+            },
+            users: if args.base.is_some() {
+                Users::OfBase
+            } else {
+                Users::Newest {
+                    replaced: Some(&dir),
+                }
             },
             target: args.target.target(),
             spool: &spool,

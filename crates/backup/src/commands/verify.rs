@@ -233,7 +233,6 @@ fn read_all(
         compare_overlaps(runtime, location, &read, &mut known, directory)?;
         all.actual_revisions.extend(known.actual_revisions);
         all.compacted.extend(known.compacted);
-        all.auth.extend(known.auth);
         all.damaged.extend(known.damaged);
         all.tolerated.extend(known.tolerated);
         all.skipped.extend(known.skipped);

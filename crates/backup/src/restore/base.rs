@@ -10,7 +10,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use druid_backup_core::auth::AuthState;
+use druid_backup_core::auth::{AuthState, AuthTables};
 use druid_backup_core::database::compaction_revision;
 use druid_backup_core::history::{self, Fingerprint};
 use druid_backup_core::listing::Object;
@@ -85,7 +85,6 @@ impl Base {
     pub(super) fn facts(&self) -> BaseFacts {
         BaseFacts {
             revision: self.holds,
-            auth: AuthState::of_database(self.database()).ok(),
             findings: self.summary.findings.clone(),
         }
     }
@@ -103,6 +102,12 @@ impl Scanned {
         let bytes = self.summary.database_bytes();
         AuthState::of_database(Database::with_size(self.content.with_values(), bytes))
             .map_err(|error| ReadError::Damaged(error.to_string()))
+    }
+
+    /// Returns the users and roles, unless they are corrupt.
+    pub(super) fn auth_tables(&self) -> Option<AuthTables> {
+        let bytes = self.summary.database_bytes();
+        AuthTables::of_database(Database::with_size(self.content.with_values(), bytes))
     }
 }
 

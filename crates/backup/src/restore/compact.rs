@@ -5,6 +5,7 @@ use druid_backup_core::compaction::{self, NotAdmitted};
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::{Key, Name, UnixSeconds};
 use druid_backup_core::replay::Plan;
+use druid_backup_core::restorable::DataLoss;
 use druid_common::clock;
 use druid_common::files::read_at::FileAt;
 use druid_store::StoreError;
@@ -36,6 +37,10 @@ pub enum CompactError {
         "{0} is corrupt, and a compaction would hide that; repair the member, and take a new full snapshot"
     )]
     IncompleteBase(Box<Key>),
+    #[error(
+        "{0}, and a compaction would hide that; repair the member, and take a new full snapshot"
+    )]
+    LostUsers(DataLoss),
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The system clock is set before 1970.
@@ -79,8 +84,8 @@ pub fn compact(
             replayed.chain.base.key,
         )));
     }
-    if let Some(skipped) = replayed.skipped_users {
-        return Err(CompactError::IncompleteBase(Box::new(skipped)));
+    if let Some(lost) = replayed.users.lost {
+        return Err(CompactError::LostUsers(lost));
     }
     let (file, revision) = (FileAt::new(file).map_err(disk)?, replayed.report.revision);
 

@@ -29,8 +29,6 @@ pub struct RestoreOptions {
     pub unknown_ttl: NonZeroU32,
     /// A bump also marks all earlier revisions as compacted.
     pub bump: Option<Bump>,
-    /// See [`Plan::omits_users`].
-    pub omits_users: bool,
     /// `--raft-index`.
     pub raft_index: Option<u64>,
 }
@@ -40,7 +38,6 @@ impl Default for RestoreOptions {
         Self {
             unknown_ttl: Plan::UNKNOWN_TTL,
             bump: None,
-            omits_users: false,
             raft_index: None,
         }
     }
@@ -89,7 +86,6 @@ pub fn restore(
 
     let mut plan = Plan {
         unknown_ttl: options.unknown_ttl,
-        omits_users: options.omits_users,
         ..plan(identity)
     };
     if let Some(index) = options.raft_index {
@@ -101,6 +97,7 @@ pub fn restore(
     }
     let replayed = while_flushing(&building, into, |file| {
         let replayed = database::replay(source, &plan, file, into.same_volume(), progress)?;
+        replayed.require_accepted(source.listing, source.loss)?;
         verify_database(&reader(file)?, replayed.report.revision, progress)
             .map_err(RestoreDirError::ReadBack)?;
         Ok(replayed)

@@ -9,16 +9,15 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use druid_backup_core::auth::{AuthState, StoredUsers, UserNames};
 use druid_backup_core::listing::{Chain, Listing};
 use druid_backup_core::names::Key;
 use druid_backup_core::origin::Origin;
-use druid_backup_core::point::{Point, TimeWarning};
+use druid_backup_core::point::{DoubtfulTime, Point, TimeWarning};
 use druid_backup_core::raft_index::{StartInputs, highest_start, recorded_start};
 use druid_backup_core::replay::{Plan, ReplayReport};
 use druid_backup_core::restorable::{
-    Read, ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route, describe_corrupt_base,
-    skipped_change_of_users,
+    DataLoss, Loss, LossId, Read, ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route,
+    describe_corrupt_base,
 };
 use druid_common::clock;
 use druid_etcd_format::bolt::{DrainError, PageSize, Sink, StreamingWriter};
@@ -35,6 +34,7 @@ pub use super::replay::PlanError;
 pub(crate) use super::replay::Values;
 use super::replay::{ChainReplay, ReplayFailure};
 use super::source::RestoreSource;
+use super::users::{self, RestoredUsers};
 
 /// A database that is written but not yet synced to disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,8 +45,6 @@ pub struct Replayed {
     pub lost: Option<Box<Refusal>>,
     /// The corrupt snapshots that the replay skipped, with the reasons.
     pub corrupt: BTreeMap<Key, String>,
-    /// A skipped full snapshot whose changes of users or roles the new database lacks.
-    pub skipped_users: Option<Key>,
     /// Why the point may not match the target time.
     pub time_warning: Option<TimeWarning>,
     /// The lineage in the database of a new cluster.
@@ -56,9 +54,7 @@ pub struct Replayed {
     pub rows: u64,
     /// The summary of the full snapshot, before replay.
     pub base: SnapshotSummary,
-    /// The users and roles, which are those of the full snapshot.
-    pub auth: Option<AuthState>,
-    pub users: Option<UserNames>,
+    pub users: RestoredUsers,
     /// The raft index of the new database.
     pub raft_index: u64,
     /// Size of the new database.
@@ -80,16 +76,54 @@ impl Replayed {
         (!findings.is_empty()).then(|| describe_corrupt_base(&self.chain.base.key, findings))
     }
 
-    /// Describes everything that corruption has changed in the result.
-    pub fn corruption_warnings(&self) -> Vec<String> {
-        let older_users = self.skipped_users.as_ref().map(|skipped| {
-            format!(
-                "users or roles have changed between {} and the corrupt {skipped}, and the restored data lacks those \
-                 changes; repeat them",
-                self.chain.base.key
-            )
+    /// Returns the keys and the users that the new database lacks although it has reached its last revision.
+    pub fn loss_in_snapshots(&self) -> Option<DataLoss> {
+        let base = &self.chain.base.key;
+        let missing_keys = self.missing_data().map(|findings| DataLoss {
+            id: LossId::of_snapshot(&base.name),
+            description: format!(
+                "{base} is corrupt ({findings}), and no other snapshot has the missing data"
+            ),
         });
-        self.base_warning().into_iter().chain(older_users).collect()
+        DataLoss::join(missing_keys.into_iter().chain(self.users.lost.clone()))
+    }
+
+    /// Describes everything that the new database lacks, for a restore that has succeeded.
+    pub fn accepted_loss(&self) -> Option<String> {
+        let mut losses = Vec::from_iter(self.lost.as_ref().map(|loss| loss.accepted_loss()));
+        losses.extend(self.loss_in_snapshots().map(|loss| loss.description));
+        (!losses.is_empty()).then(|| losses.join("; "))
+    }
+
+    /// Fails if the target is a time that the snapshots in `listing` do not prove.
+    pub fn require_proven_time(&self, listing: &Listing) -> Result<(), Refusal> {
+        let warning = self.time_warning.as_ref();
+        match warning.and_then(|warning| DoubtfulTime::new(listing, warning, self.point)) {
+            Some(doubt) => Err(Refusal::DoubtfulTime(Box::new(doubt))),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails unless a cluster may start on the new database: it has the requested state, or the user accepts the difference.
+    pub(super) fn require_accepted(
+        &self,
+        listing: &Listing,
+        accepted: Loss,
+    ) -> Result<(), RestoreError> {
+        if accepted == Loss::Accepted {
+            return Ok(());
+        }
+        self.require_proven_time(listing)?;
+
+        let last_stored = listing.on(self.point.timeline).timeline().last();
+        let missing_end = self.lost.as_ref().map(|loss| DataLoss {
+            id: LossId::Revision(last_stored.unwrap_or(self.point.revision)),
+            description: loss.pending_loss(),
+        });
+        match DataLoss::join(missing_end.into_iter().chain(self.loss_in_snapshots())) {
+            Some(loss) if !accepted.accepts(&loss) => Err(RestoreError::Loss(loss)),
+            Some(_) | None => Ok(()),
+        }
     }
 }
 
@@ -97,6 +131,8 @@ impl Replayed {
 pub enum RestoreError {
     #[error(transparent)]
     Refused(#[from] Refusal),
+    #[error("{0}: use `druid restore --accept-loss` to accept the data loss")]
+    Loss(DataLoss),
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("{}: {source}; free disk space, or specify another directory", path.display())]
@@ -285,17 +321,15 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
     progress: &dyn Observer,
 ) -> Result<(Replayed, T), ReplayFailure> {
     let verified_base = evidence.base(&chain.base, progress)?;
-    let base_database = verified_base.database();
-    let auth = AuthState::of_database(base_database).ok();
-    let users = StoredUsers::of_database(base_database)
-        .ok()
-        .map(UserNames::from);
+    let members = plan.members.len();
+    let (users, tables) = users::select(source, &chain.base.key, verified_base, members, progress)?;
 
     let raft_index = start_index(plan, source.listing, verified_base);
     let origin = new_origin(plan, source.listing, &chain, raft_index);
     let plan = &Plan {
         consistent_index: raft_index,
         origin,
+        users: tables,
         ..plan.clone()
     };
 
@@ -328,7 +362,6 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
     corrupt.extend(avoided_bases(evidence.known, &chain));
 
     let replayed = Replayed {
-        skipped_users: skipped_change_of_users(source.listing, &chain, evidence.known),
         chain,
         point,
         lost,
@@ -338,7 +371,6 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
         report: written.report,
         rows: written.rows,
         base,
-        auth,
         users,
         raft_index,
         bytes,
@@ -364,7 +396,7 @@ fn report_corrupt_bases(
     for (key, why) in avoided_bases(known, &replayed.chain) {
         progress.observe(Progress::Damaged(&key, &why))?;
     }
-    for warning in replayed.corruption_warnings() {
+    if let Some(warning) = replayed.base_warning() {
         progress.warn(&warning);
     }
     Ok(())

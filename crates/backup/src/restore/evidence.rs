@@ -103,12 +103,6 @@ impl<'a> Evidence<'a> {
         let download = self.download(object, progress);
         let unreadable = |error| (object.key.clone(), error);
         let scanned = self.scan(&download).map_err(unreadable)?;
-
-        // The users of a snapshot that the restore skips show what the older chain lacks.
-        if let Ok(auth) = scanned.auth() {
-            self.known.auth.insert(object.key.clone(), auth);
-        }
-
         let base = download.require_restorable(scanned).map_err(unreadable)?;
         let compacted = compaction_revision(base.database())
             .map_err(|error| unreadable_database(object, error))?;

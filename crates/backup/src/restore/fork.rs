@@ -23,6 +23,7 @@ use druid_backup_core::origin::Origin;
 use druid_backup_core::point::fork::{self, ForkRefusal};
 use druid_backup_core::raft_index::highest_start;
 use druid_backup_core::replay::{Bump, Plan};
+use druid_backup_core::restorable::{DataLoss, Loss};
 use druid_backup_core::timeline::{
     Author, Placement, Reason, TaskFingerprint, Timeline, TimelineId,
 };
@@ -39,7 +40,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::data_dir::{self, RestoreDirError};
-use super::database::{self, Replayed};
+use super::database::{self, Replayed, RestoreError};
 use super::progress::Observer;
 use super::read_back::{ReadBackError, verify_database};
 use super::replaced;
@@ -58,6 +59,9 @@ pub struct Fork<'a> {
     pub writer: Option<String>,
     /// The highest revision known from outside the stores.
     pub seen: Revision,
+    /// The loss with which the new cluster may start. That of the source decides only how far the replay goes, so that a refusal
+    /// can describe everything that is lost.
+    pub accepted: Loss,
     pub limits: ForkLimits,
 }
 
@@ -117,6 +121,16 @@ pub enum ForkError {
     /// The system clock is set before 1970.
     #[error("{0} is not valid in a snapshot name; correct the system clock")]
     Unnameable(Timestamp),
+}
+
+impl ForkError {
+    /// Returns the loss that the user would have to accept.
+    pub fn unaccepted_loss(&self) -> Option<&DataLoss> {
+        let Self::Restore(RestoreDirError::Restore(RestoreError::Loss(loss))) = self else {
+            return None;
+        };
+        Some(loss)
+    }
 }
 
 /// The result of step 1. Its database is not verified yet.
@@ -206,7 +220,9 @@ pub fn build(
     let building = into.begin().map_err(RestoreDirError::from)?;
     let replayed = data_dir::while_flushing(&building, into, |file| {
         let directory = into.same_volume();
-        Ok(database::replay(source, &plan, file, directory, progress)?)
+        let replayed = database::replay(source, &plan, file, directory, progress)?;
+        replayed.require_accepted(source.listing, fork.accepted)?;
+        Ok(replayed)
     })?;
     fork.limits.require_runnable(&replayed)?;
 

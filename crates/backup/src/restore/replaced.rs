@@ -1,9 +1,11 @@
 //! Compares a restore with the data that it replaces. That data is often missing or corrupt, which never fails a restore.
 
-use druid_backup_core::auth::{AuthLoss, StoredUsers, UserNames};
+use druid_backup_core::auth::{AuthLoss, AuthTables};
 use druid_backup_core::raft_index::is_raised;
+use druid_backup_core::restorable::FoundUsers;
 use druid_common::files::read_at::FileAt;
 use druid_etcd::data_dir::DataDir;
+use druid_etcd_format::scan::scan_summary;
 
 use super::database::Replayed;
 use super::progress::Observer;
@@ -11,13 +13,19 @@ use super::progress::Observer;
 const MAX_READ_ATTEMPTS: usize = 3;
 
 /// Returns the users in a data directory, if they are readable. Safe while etcd runs.
-pub fn users(dir: &DataDir) -> Option<UserNames> {
-    let read = || StoredUsers::of_database(&FileAt::open(&dir.database()).ok()?).ok();
-
+pub fn users(dir: &DataDir) -> Option<FoundUsers> {
     // etcd can reuse a page while it is read, so two reads must agree.
     (0..MAX_READ_ATTEMPTS).find_map(|_| {
-        let first = read()?;
-        (first == read()?).then(|| first.into())
+        let first = read_users(dir)?;
+        (first.tables == read_users(dir)?.tables).then_some(first)
+    })
+}
+
+fn read_users(dir: &DataDir) -> Option<FoundUsers> {
+    let database = FileAt::open(&dir.database()).ok()?;
+    Some(FoundUsers {
+        tables: AuthTables::of_database(&database)?,
+        revision: scan_summary(&database).ok()?.database.revision,
     })
 }
 
@@ -35,7 +43,7 @@ pub(super) fn announce(dir: &DataDir, replayed: &Replayed, progress: &dyn Observ
 }
 
 fn dropped_users(dir: &DataDir, replayed: &Replayed) -> Option<String> {
-    let loss = AuthLoss::between(&users(dir)?, replayed.users.as_ref()?)?;
+    let loss = AuthLoss::between(&users(dir)?.tables.names, replayed.users.names.as_ref()?)?;
     Some(match loss.dropped_users.as_slice() {
         [] => loss.to_string(),
         names => format!("{loss} (dropped: {})", names.join(", ")),
@@ -44,7 +52,7 @@ fn dropped_users(dir: &DataDir, replayed: &Replayed) -> Option<String> {
 
 fn hanging_tokens(replayed: &Replayed) -> Option<String> {
     let index = replayed.raft_index;
-    if !replayed.users.as_ref()?.is_enabled || is_raised(index) {
+    if !replayed.users.state?.is_enabled() || is_raised(index) {
         return None;
     }
     Some(format!(

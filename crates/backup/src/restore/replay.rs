@@ -1,8 +1,8 @@
 //! Reads the snapshots of one chain and passes them to [`Replay`], which decides what the new database contains.
 //!
 //! A replay succeeds only if every delta of the chain matches its checksum and its name, and continues the snapshot
-//! before it. The checksum comes last, so each delta is read to its end, even if the chain ends inside it. Events reach the sink before that check, so the caller
-//! must discard the output of a failed replay.
+//! before it. The checksum comes last, so each delta is read to its end, even if the chain ends inside it. Events reach the
+//! sink before that check, so the caller must discard the output of a failed replay.
 //!
 //! Decompression is half of the work, so it runs on a separate thread.
 //!

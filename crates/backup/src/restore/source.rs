@@ -8,6 +8,8 @@ use druid_backup_core::restorable::{BaseChoice, Loss};
 use druid_store::location::Location;
 use tokio::runtime::Handle;
 
+use super::users::Users;
+
 #[derive(Clone, Debug)]
 pub struct RestoreSource<'a> {
     /// The runtime for store requests.
@@ -17,6 +19,7 @@ pub struct RestoreSource<'a> {
     pub base_choice: BaseChoice,
     pub target: Target,
     pub loss: Loss,
+    pub users: Users<'a>,
     /// A directory with space for one uncompressed full snapshot.
     pub spool: &'a Path,
 }

@@ -1,5 +1,6 @@
 //! Restore tests on local stores, both synthetic and written from a real etcd.
 
+mod acceptance;
 mod agreement;
 mod cases;
 mod copying;
@@ -17,6 +18,7 @@ mod progress;
 mod random;
 mod targets;
 mod timelines;
+mod users;
 mod verification;
 mod writers;
 
@@ -50,6 +52,7 @@ use super::database::{self, Replayed, RestoreError};
 use super::progress::Unobserved;
 use super::source::RestoreSource;
 use super::survey;
+use super::users::Users;
 
 /// The rows of a bucket.
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -173,6 +176,7 @@ impl Fixture {
             base_choice: BaseChoice::Newest,
             target,
             loss: Loss::Refused,
+            users: Users::Newest { replaced: None },
             spool: self.root.path(),
         })
     }

@@ -33,6 +33,7 @@ use tokio::runtime::Handle;
 use super::database::{self, Replayed, RestoreError};
 use super::progress::{BesideEtcd, ObservedFile, Observer, Progress};
 use super::source::RestoreSource;
+use super::users::Users;
 use crate::meter::{Channel, Meter};
 use hashes::{HashGroup, MemberHashes, outcome_of_failure};
 
@@ -264,6 +265,7 @@ impl Run<'_> {
             base_choice: BaseChoice::Newest,
             target: Target::Latest,
             loss: Loss::Refused,
+            users: Users::OfBase,
             spool: &test.scratch,
         };
         let (plan, watchdog) = (

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use druid_api::{EtcdOpsTask, EtcdOpsTaskConfig, RecoverFromQuorumLoss, RestoreConfig, names};
+use druid_backup_core::restorable::LossId;
 
 use super::task::{is_finished, task};
 
@@ -20,15 +21,18 @@ pub fn recovery_task(etcd: &str, wanted: RecoverFromQuorumLoss) -> EtcdOpsTask {
 
 /// Builds a restore task with the confirmation annotation. The task is kept for a day, because its status has the undo
 /// command.
-pub fn restore_task(etcd: &str, restore: RestoreConfig) -> EtcdOpsTask {
+pub fn restore_task(etcd: &str, restore: RestoreConfig, accepted: Option<LossId>) -> EtcdOpsTask {
     let config = EtcdOpsTaskConfig {
         restore: Some(restore),
         ..EtcdOpsTaskConfig::default()
     };
     let mut task = task(etcd, "restore", config);
     task.spec.ttl_seconds_after_finished.0 = 86_400;
+
     let confirmed = (names::CONFIRM_RESTORE.to_owned(), "true".to_owned());
-    task.metadata.annotations = Some(BTreeMap::from([confirmed]));
+    let mut annotations = BTreeMap::from([confirmed]);
+    annotations.extend(accepted.map(|id| (names::ACCEPT_LOSS.to_owned(), id.to_string())));
+    task.metadata.annotations = Some(annotations);
     task
 }
 

@@ -2,6 +2,7 @@
 //! operator executes the decisions in its `ops_task` module.
 
 use druid_api::EtcdOpsTaskConfig;
+use druid_backup_core::restorable::Loss;
 use jiff::SignedDuration;
 
 use super::answer::SnapshotRequest;
@@ -57,6 +58,7 @@ pub(super) fn parse_operation(
     config: EtcdOpsTaskConfig,
     etcd: &str,
     confirms: impl Fn(&str) -> bool,
+    accepted: Loss,
 ) -> Result<(&'static str, Result<Operation, Unsupported>), Unsupported> {
     let EtcdOpsTaskConfig {
         on_demand_snapshot: snapshot,
@@ -71,8 +73,8 @@ pub(super) fn parse_operation(
     let test = |takes_full_snapshot| Kind::Verification {
         takes_full_snapshot,
     };
-    let recovery = recovery.map(|it| recovery::parse(&it, &confirms));
-    let restore = restore.map(|it| recovery::restore::parse(&it, etcd, &confirms));
+    let recovery = recovery.map(|it| recovery::parse(&it, &confirms, accepted));
+    let restore = restore.map(|it| recovery::restore::parse(&it, etcd, &confirms, accepted));
     let all = [
         field(
             "onDemandSnapshot",

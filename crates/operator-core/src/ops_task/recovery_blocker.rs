@@ -1,5 +1,7 @@
 //! The blockers that end a recovery from quorum loss or a restore task.
 
+use druid_api::names::ACCEPT_LOSS;
+use druid_backup_core::restorable::DataLoss;
 use druid_upgrade::etcd::member::MemberName;
 use thiserror::Error;
 
@@ -106,6 +108,12 @@ pub enum RecoveryBlocker {
          allowDataLoss: true"
     )]
     UnknownHistory { member: MemberName, why: String },
+    #[error(
+        "only the backup has the latest writes, but it is damaged; to restore it with a data loss, repeat kubectl druid \
+         recover with --allow-data-loss, or create a task with the annotation {ACCEPT_LOSS}={id}; the loss: {0}",
+        id = .0.id
+    )]
+    IncompleteBackup(DataLoss),
     #[error("{0}; no member was stopped")]
     RestoreRefused(String),
     #[error(
@@ -132,7 +140,9 @@ impl RecoveryBlocker {
             | Self::RunsOnLostPvc(_) => "ERR_MEMBERS_NOT_HELD",
             Self::BrokenDisk { .. } => "ERR_DISK_BROKEN",
             Self::OutsideMembers(_) | Self::RivalTask(_) => "ERR_CLUSTER_SHARED",
-            Self::TwoClusters(_, _) | Self::NoData => "ERR_NOTHING_TO_RECOVER_FROM",
+            Self::TwoClusters(_, _) | Self::NoData | Self::IncompleteBackup(_) => {
+                "ERR_NOTHING_TO_RECOVER_FROM"
+            }
             Self::SeedTimeout(_) | Self::JoinTimeout(_) | Self::HashMismatch(_) => "ERR_RECOVERY",
             Self::RestoreRefused(_) => "ERR_RESTORE_REFUSED",
             Self::RestoreFailed { .. } => "ERR_RESTORE",
@@ -155,6 +165,7 @@ impl RecoveryBlocker {
             | Self::NoDataReport(_)
             | Self::TwoClusters(_, _)
             | Self::NoData
+            | Self::IncompleteBackup(_)
             | Self::SeedTimeout(_)
             | Self::JoinTimeout(_)
             | Self::UnknownHistory { .. }
@@ -182,7 +193,9 @@ impl RecoveryBlocker {
             | Self::RunsOnLostPvc(_) => "failed to put members on hold",
             Self::BrokenDisk { .. } => "a member's disk is broken",
             Self::OutsideMembers(_) | Self::RivalTask(_) => "cluster is shared with another etcd",
-            Self::TwoClusters(_, _) | Self::NoData => "nothing to recover from",
+            Self::TwoClusters(_, _) | Self::NoData | Self::IncompleteBackup(_) => {
+                "nothing to recover from"
+            }
             Self::SeedTimeout(_) | Self::JoinTimeout(_) => "cluster did not become ready in time",
             Self::HashMismatch(_) => "members' data differs",
             Self::RestoreRefused(_) => "restore was refused",

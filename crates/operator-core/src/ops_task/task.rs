@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use druid_api::{EtcdOpsTask, EtcdOpsTaskStatus, TaskResult, Time, names};
+use druid_api::{EtcdOpsTask, EtcdOpsTaskStatus, TaskResult, Time, annotation, names};
+use druid_backup_core::restorable::Loss;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use strum::IntoStaticStr;
@@ -86,7 +87,9 @@ impl Task {
                 let namespace = object.metadata.namespace.as_deref().unwrap_or_default();
                 let confirms =
                     |annotation: &str| is_confirmed(&object.metadata, &stage, annotation);
-                parse_operation(config, &format!("{namespace}/{etcd}"), confirms)
+                let accepted = annotation(&object.metadata, names::ACCEPT_LOSS);
+                let accepted = Loss::from_annotation(accepted.map(String::as_str));
+                parse_operation(config, &format!("{namespace}/{etcd}"), confirms, accepted)
             }
             (Some(_), Err(invalid)) => Err(invalid.into()),
             (None, _) => Err(named.map_or(Unsupported::NoEtcd, Unsupported::EtcdName)),

@@ -291,7 +291,7 @@ impl RecoveryAttempt<'_> {
             }
             Ok(tested) => {
                 Box::pin(admission.prepare(wanted.target, &tested, began.elapsed())).await;
-                Backup::Tested(tested.point, tested.warning)
+                self.recovery.tested_backup(tested)
             }
             Err(NotRestorable::Busy(why)) => self.backup.deferred(why),
             Err(NotRestorable::Corrupt(why)) => Backup::Corrupt(why),

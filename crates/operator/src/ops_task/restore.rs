@@ -68,8 +68,8 @@ impl Admission<'_> {
         tested: &Tested,
         test_took: Duration,
     ) {
-        // The end of a timeline moves until the cluster stops.
-        if !self.serves || target.target() == Target::Latest {
+        // The end of a timeline moves until the cluster stops. Only the seed's order can accept a loss.
+        if !self.serves || target.target() == Target::Latest || tested.loss.is_some() {
             return;
         }
         let Ok(members) = self.members().await else {
@@ -83,6 +83,7 @@ impl Admission<'_> {
             timeline: Some(TimelineSelector(tested.point.timeline)),
             revision: Some(tested.point.revision),
             time: None,
+            restores_users: target.restores_users,
         };
         let timeout = preparation_timeout(test_took);
         let requests = members

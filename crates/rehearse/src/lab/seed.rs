@@ -9,6 +9,7 @@ use std::time::Instant;
 use druid_backup::restore::data_dir::{RestoreDirError, RestoreOptions, restore};
 use druid_backup::restore::database::{Replayed, RestoreError};
 use druid_backup::restore::source::RestoreSource;
+use druid_backup::restore::users::Users;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::point::Target;
 use druid_backup_core::restorable::{BaseChoice, Loss};
@@ -145,14 +146,12 @@ impl Seed {
             listing: &self.listing,
             base_choice: self.base_choice.clone(),
             loss: self.loss,
+            // A backup has only the hashes of the passwords.
+            users: Users::Omitted,
             target: Target::Latest,
             spool,
         };
-        // A backup has only the hashes of the passwords.
-        let options = RestoreOptions {
-            omits_users: true,
-            ..RestoreOptions::default()
-        };
+        let options = RestoreOptions::default();
         let restored = restore(&source, identity, options, data, clock::now(), &*self.ui)?;
         let seeded = Seeded {
             replayed: restored.replayed,

@@ -2,6 +2,7 @@
 //! format.
 
 use druid_backup_core::point::Point;
+use druid_backup_core::restorable::Loss;
 use druid_backup_core::timeline::{TaskFingerprint, TimelineId};
 use druid_etcd_format::Revision;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,16 @@ pub struct SeedPlan {
     /// The restore task, for the record of the new timeline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<TaskFingerprint>,
+    /// The loss that the task accepts. A sidecar that ignores this field accepts every incomplete full snapshot.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub loss: Loss,
+    /// Whether the users and roles return to those of the full snapshot, as they do with a sidecar that ignores this field.
+    #[serde(default, rename = "restoreUsers", skip_serializing_if = "is_default")]
+    pub restores_users: bool,
+}
+
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The result of a seed order that has bumped the revision.

@@ -2,13 +2,15 @@
 
 use druid_backup_core::listing;
 use druid_backup_core::point::{Point, Target};
-use druid_backup_core::restorable::Refusal;
+use druid_backup_core::restorable::{DataLoss, Refusal};
 use druid_backup_core::timeline::{TaskFingerprint, TimelineSelector};
 use druid_etcd_format::Revision;
 use druid_util::quantity::format_bytes;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+use super::seed::is_default;
 
 /// Starts the refusal of a backup whose end is damaged. The last intact revision and a colon follow. Released
 /// operators match this text instead of [`BackupDefect::Partial`].
@@ -69,6 +71,9 @@ pub struct RestoreTarget {
     pub timeline: Option<TimelineSelector>,
     pub revision: Option<Revision>,
     pub time: Option<Timestamp>,
+    /// Whether the users and roles return to those of the full snapshot, instead of the newest ones.
+    #[serde(default, rename = "restoreUsers", skip_serializing_if = "is_default")]
+    pub restores_users: bool,
 }
 
 /// The response of [`druid_util::routes::SidecarRoute::RestorablePoint`].
@@ -79,6 +84,8 @@ pub struct Tested {
     pub size: RestoreSize,
     /// Why the point may not be the one that the user means, and whether the restore drops users.
     pub warning: Option<String>,
+    /// The keys or users that the point lacks, which the task must accept.
+    pub loss: Option<DataLoss>,
     /// The restore tasks that have started timelines in the store.
     #[serde(default)]
     pub tasks: Vec<TaskFingerprint>,
@@ -170,6 +177,7 @@ impl RestoreTarget {
             self.timeline.map(|it| format!("timeline={it}")),
             self.revision.map(|it| format!("revision={it}")),
             self.time.map(|it| format!("time={it}")),
+            self.restores_users.then(|| "restoreUsers=true".to_owned()),
         ];
         pairs.into_iter().flatten().collect::<Vec<_>>().join("&")
     }
@@ -183,6 +191,7 @@ impl RestoreTarget {
                 ("timeline", text) => target.timeline = Some(text.parse().ok()?),
                 ("revision", text) => target.revision = Some(Revision::new(text.parse().ok()?)?),
                 ("time", text) => target.time = Some(text.parse().ok()?),
+                ("restoreUsers", "true") => target.restores_users = true,
                 _ => return None,
             }
         }
@@ -267,7 +276,7 @@ mod tests {
     fn target_survives_the_query_and_invalid_queries_are_rejected() {
         for query in [
             "timeline=2-0000abcd",
-            "timeline=1&revision=7",
+            "timeline=1&revision=7&restoreUsers=true",
             "time=2026-01-02T03:04:05.5Z",
         ] {
             assert_eq!(RestoreTarget::parse(query).unwrap().query(), query);

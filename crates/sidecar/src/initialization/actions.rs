@@ -10,6 +10,7 @@
 use std::time::Instant;
 
 use druid_backup_core::point::Point;
+use druid_backup_core::restorable::Loss;
 use druid_backup_core::timeline::{Reason, TimelineId};
 use druid_common::clock;
 use druid_sidecar_core::backup_report::RestoreReport;
@@ -116,6 +117,10 @@ impl Initializer {
             request.seen = request.seen.max(database);
         }
 
+        if request.accepted == Loss::Refused {
+            request.accepted = self.accepted_loss(config).await;
+        }
+
         // A join may have moved corrupt data aside before the cluster lost its quorum.
         let corrupt = corrupt.or(self.data.unrepaired_corruption().await);
 
@@ -132,14 +137,23 @@ impl Initializer {
             .await
     }
 
+    /// Returns the loss that `druid initialize --accept-loss` or the Etcd's annotation accepts.
+    async fn accepted_loss(&self, config: &MemberConfig) -> Loss {
+        if self.accepts_loss {
+            return Loss::Accepted;
+        }
+        self.leases.member(&config.name).await.accepted_loss
+    }
+
     /// Creates the data from the backup of another cluster.
     async fn clone_source(&self, config: &MemberConfig) -> Result<(), BootstrapError> {
         let bootstrap = self.bootstrap.clone().ok_or(BootstrapError::NoSource)?;
         let member = RestoredMember::from(config);
         let quota = config.file.quota();
+        let accepted = self.accepted_loss(config).await;
 
         let restore = async {
-            let staged = blocking(move || bootstrap.stage(&member, quota)).await?;
+            let staged = blocking(move || bootstrap.stage(&member, quota, accepted)).await?;
             self.swap_in_restore(staged, None, config).await?;
             Ok(())
         };

@@ -1,7 +1,7 @@
 //! Builds the data directory of a restore task while the old cluster still serves, so that the outage excludes that work.
 //!
 //! **Invariant:** a preparation writes nothing to the store, and changes no existing data. A restore uses the result only
-//! if it would build the same keys for the same member, at a revision that is still far above every known one. Otherwise,
+//! if it would build the same keys and users for the same member, at a revision that is still far above every known one. Otherwise,
 //! it starts from the store as if nothing was prepared.
 //!
 //! The seed is selected only after all members have stopped, so each member prepares. The directory is deleted when the
@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use druid_backup::restore::fork::{self, BuiltData, Fork, ForkLimits};
 use druid_backup::restore::progress::{BesideEtcd, Observer, Progress};
+use druid_backup::restore::replaced;
 use druid_backup::restore::source::RestoreSource;
+use druid_backup_core::auth::AuthState;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::point::Target;
 use druid_common::cancellation::CancellationToken;
@@ -42,6 +44,17 @@ struct Prepared {
     member: RestoredMember,
     report: RestoreReport,
     data: BuiltData,
+    users: UserSources,
+}
+
+/// Everything from which a restore selects its users. They can change until the cluster stops.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum UserSources {
+    Base,
+    Newest {
+        last_full_snapshot: Option<String>,
+        replaced: Option<AuthState>,
+    },
 }
 
 impl Prepared {
@@ -82,6 +95,9 @@ impl Restorer {
     ) -> Result<(), RestorerError> {
         create_private_dir(&self.spool)?;
 
+        // A change during the build must invalidate the result, so the sources are recorded first.
+        let users = self.user_sources(listing, request);
+
         let runtime = Handle::current();
         let log = RestoreLog(&self.meter);
         let built = fork::build(
@@ -96,12 +112,26 @@ impl Restorer {
             member,
             report: log_and_report(&built.replayed, request.reason),
             data: built.data,
+            users,
         };
         let description = json!(prepared).to_string();
         built.staged.keep_as_prepared(description.as_bytes())?;
 
         tracing::info!("prepared the restore; the current data is unchanged");
         Ok(())
+    }
+
+    fn user_sources(&self, listing: &Listing, request: RestoreRequest) -> UserSources {
+        if request.restores_users {
+            return UserSources::Base;
+        }
+
+        let full_snapshots = listing.all_snapshots().filter(|it| it.is_full());
+        let last = full_snapshots.max_by_key(|full| full.key.name.created());
+        UserSources::Newest {
+            last_full_snapshot: last.map(|full| full.key.to_string()),
+            replaced: replaced::users(&self.dir).map(|users| users.tables.state),
+        }
     }
 
     /// Backs up the prepared directory. Returns `None`, and deletes that directory, unless the restore can use it.
@@ -119,6 +149,7 @@ impl Restorer {
             return Ok(None);
         };
         if !prepared.is_for(member, request)
+            || prepared.users != self.user_sources(source.listing, request)
             || !prepared.data.is_current(source.listing, request.seen)
         {
             tracing::info!("the prepared restore does not apply; restoring from the backup store");

@@ -12,6 +12,7 @@ use std::io::{self, Write as _};
 use druid_backup::meter::Meter;
 use druid_backup::restore::read_back::ReadBackError;
 use druid_backup::restore::upload::{self, LocalDatabase, UploadError};
+use druid_backup::restore::users::Users;
 use druid_backup::timelines::{author, write_record};
 use druid_backup_core::CopyError;
 use druid_backup_core::auth::AuthState;
@@ -235,6 +236,7 @@ impl<'a> FinalBackup<'a> {
             self.runtime,
             &listing,
             Target::Revision(revision),
+            Users::OfBase,
             self.meter,
         );
 
@@ -248,10 +250,15 @@ impl<'a> FinalBackup<'a> {
         }
 
         match restored {
+            Ok(replayed) if replayed.missing_data().is_some() => {
+                tracing::warn!("the backup lacks keys; storing a full snapshot");
+                Ok(Coverage::NeedsFullSnapshot)
+            }
             // A delta snapshot contains no users or roles.
             Ok(replayed)
                 if replayed
-                    .auth
+                    .users
+                    .state
                     .is_none_or(|auth| auth.differs_from(current_auth)) =>
             {
                 tracing::info!("users or roles have changed; storing a full snapshot");

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use druid_api::names::ACCEPT_LOSS;
 use druid_sidecar_core::corruption::CorruptionReport;
+use druid_sidecar_core::lease::START;
 use druid_sidecar_core::maintenance::LeaseAnnotation as _;
 use druid_sidecar_core::maintenance::integrity::ScanReport;
 use test_support::damage::Damage;
-use test_support::sidecar::backed::{everything, kill_after_repair, names, post};
+use test_support::sidecar::backed::{everything, kill_after_repair, kill_all, names, post};
 
 use super::rewind::Single;
 use super::*;
@@ -147,6 +149,52 @@ fn restore_reports_the_writes_that_only_the_wal_of_corrupt_data_has() {
         loss.contains(&format!("revisions {last} to {last}")),
         "{loss}"
     );
+}
+
+#[test]
+fn member_restores_a_backup_that_lacks_keys_only_once_that_loss_is_annotated() {
+    let mut single = start_filled("accepted-loss");
+    Damage::LostRows.apply(&database(single.member()));
+    let incomplete = ask(single.member(), "/snapshot/full")["snapName"].take();
+    kill_all(single.member_mut());
+    for name in names(single.member()) {
+        if name != incomplete {
+            fs::remove_file(single.member().store.join(name)).unwrap();
+        }
+    }
+    fs::remove_dir_all(single.member().data_dir()).unwrap();
+
+    let annotate = |single: &Single, value: &str| {
+        let annotation = format!("{ACCEPT_LOSS}={value}");
+        let words = [
+            "annotate",
+            "lease",
+            "a-0",
+            "--overwrite",
+            &annotation,
+            "-n",
+            single.namespace.name,
+        ];
+        single.namespace.cluster.kubectl(&words);
+    };
+    annotate(&single, "Full-00000000-00000002-1700000000");
+    single.member_mut().start();
+    until("the member refuses", || {
+        annotations(&single)
+            .get(START)
+            .is_some_and(|it| it.contains("kubectl annotate etcd a -n accepted-loss"))
+    });
+    assert!(!database(single.member()).exists());
+
+    let refusal = annotations(&single).remove(START).unwrap();
+    let id = refusal.split(['=', '`']).nth(2).unwrap();
+    annotate(&single, id);
+    until("the member restores", || {
+        single.keep_running();
+        database(single.member()).exists()
+    });
+    single.member().await_ready();
+    assert!(has(single.member(), "cold/29"));
 }
 
 #[test]

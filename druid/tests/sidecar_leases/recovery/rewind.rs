@@ -203,25 +203,33 @@ fn prepared_restore_is_used_only_for_its_own_point_and_loses_no_later_write() {
     assert_eq!(prepared_directories(it.member()), 0);
 }
 
-#[test]
-fn test_restore_warns_about_dropped_users() {
-    let mut pods = with_store(V3_5_27, &[]);
-    let member = &mut pods.members[0];
-    member.start();
-    member.await_ready();
-    await_based(member);
-    let revision = put(member, "a", "1");
-    put(member, "a", "2");
-    ask(member, "/snapshot/delta");
-    let route = format!("/backup/restorable/point?revision={revision}");
-    assert_eq!(ask(member, &route)["warning"], Value::Null);
+fn users(member: &Pod) -> Value {
+    gateway::call(&member.client_url(), "/v3/auth/user/list", &json!({}))["users"].take()
+}
 
+#[test]
+fn restore_keeps_a_user_that_is_newer_than_its_preparation_unless_the_task_restores_users() {
+    let mut it = Single::start("users", V3_5_27);
+    let revision = put(it.member(), "a", "1");
+    put(it.member(), "a", "2");
+    let mut order = prepare(it.member(), "restore", revision);
     let user = json!({"name": "tenant", "options": {"no_password": true}});
-    gateway::call(&member.client_url(), "/v3/auth/user/add", &user);
-    until("the test restore warns", || {
-        let warning = ask(member, &route)["warning"].to_string();
-        warning.contains("drops 1 of etcd's users")
-    });
+    gateway::call(&it.member().client_url(), "/v3/auth/user/add", &user);
+
+    // The user is only in the WAL.
+    it.execute(&order, "done");
+    assert_eq!(users(it.member()), json!(["tenant"]));
+    assert_eq!(uses_of_preparations(it.member()), 0);
+
+    let route = format!("/backup/restorable/point?revision={revision}");
+    assert_eq!(ask(it.member(), &route)["warning"], Value::Null);
+    let warning = ask(it.member(), &format!("{route}&restoreUsers=true"))["warning"].to_string();
+    assert!(warning.contains("drops 1 of etcd's users"), "{warning}");
+
+    order["task"] = json!("older-users");
+    order["plan"]["restoreUsers"] = json!(true);
+    it.execute(&order, "done");
+    assert_eq!(users(it.member()), Value::Null);
 }
 
 #[test]

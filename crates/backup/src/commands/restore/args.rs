@@ -22,7 +22,8 @@ pub(super) const DEFAULT_CLUSTER_TOKEN: &str = "etcd-cluster";
 /// from. No etcd binary is required. An existing data directory is moved aside, but only after the new one is complete.
 /// Restore each member of a cluster separately; the first restore prints the commands for the others.
 ///
-/// To undo a mistake, stop earlier with --to-revision or --to-time. The backup store is never changed.
+/// To undo a mistake, stop earlier with --to-revision or --to-time. The newest users and passwords are kept. The backup
+/// store is never changed.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Exit codes: 0 success, 1 failure (the data directory is unchanged, unless the error states otherwise).
@@ -76,14 +77,14 @@ pub struct Args {
     /// time in microseconds for a single member, and 0 for several. With --bump-revision 0, an explicit 0 also selects
     /// etcdutl's cluster ID, which does not depend on the data.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=MAX_START))]
-    raft_index: Option<u64>,
+    pub(super) raft_index: Option<u64>,
     /// TTL in seconds for leases whose TTL is not recorded in the backup.
     #[arg(long, value_name = "SECONDS", default_value_t = RestoreOptions::default().unknown_ttl)]
     pub(super) lease_ttl: NonZeroU32,
-    /// Restore as much as possible if newer snapshots are corrupt or missing.
+    /// Restore as much as possible if snapshots are corrupt or missing, or do not prove the revision for --to-time.
     #[arg(long)]
     pub(super) accept_loss: bool,
-    /// Restore from this full snapshot instead of the newest.
+    /// Restore from this full snapshot instead of the newest, also with its users, roles and passwords.
     #[arg(long, value_name = "NAME")]
     pub(super) base: Option<String>,
     /// Output format.
@@ -153,7 +154,6 @@ impl Args {
             None => Some(Bump::AtLeastTo(unused_revision)),
         };
         RestoreOptions {
-            omits_users: false,
             raft_index: self.raft_index,
             unknown_ttl: self.lease_ttl,
             bump,
@@ -204,7 +204,6 @@ impl Args {
                 NO_ETCD,
             ),
             ("write-out", self.write_out.is_some(), "use --output"),
-            ("accept-loss", is_single && self.accept_loss, NO_DELTAS),
             ("lease-ttl", is_single && has_ttl, NO_DELTAS),
             (
                 "skip-hash-check",

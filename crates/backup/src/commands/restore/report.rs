@@ -39,8 +39,10 @@ pub(super) struct Report {
     after: Option<Timestamp>,
     /// The `--bump-revision` to use. Absent if a bump has already cleared the store.
     advised_bump: Option<i64>,
-    /// The revision of the full snapshot, from which users and roles come.
+    /// The revision of the full snapshot or the replaced data from which users and roles come.
     users_and_roles_revision: i64,
+    /// That full snapshot. Absent for the replaced data.
+    users_and_roles_snapshot: Option<String>,
     /// The single snapshot, as the user specified it.
     file: Option<String>,
     base: String,
@@ -158,7 +160,8 @@ impl Report {
             before: point.before.filter(|_| is_store),
             after: point.after.filter(|_| is_store),
             advised_bump: (!clears_store).then_some(safe - point.revision.get()),
-            users_and_roles_revision: replayed.base.revision,
+            users_and_roles_revision: replayed.users.revision.get(),
+            users_and_roles_snapshot: replayed.users.snapshot.as_ref().map(ToString::to_string),
             file: input.naming.file().map(str::to_owned),
             base: replayed.chain.base.key.to_string(),
             deltas: replayed.chain.deltas.len(),
@@ -177,10 +180,10 @@ impl Report {
             moved_aside: restored.aside.clone(),
             wal_dir: args.wal_dir().map(Path::to_owned),
             wal_moved_aside,
-            lost: replayed.lost.as_ref().map(|loss| loss.accepted_loss()),
+            lost: replayed.accepted_loss(),
             alarms: report.alarms.iter().map(|it| format!("{it:?}")).collect(),
             warnings: [
-                replayed.corruption_warnings(),
+                Vec::from_iter(replayed.base_warning()),
                 warnings(args, replayed),
                 restored.announced.clone(),
             ]
@@ -229,8 +232,12 @@ impl Report {
                 "Recreated {leases} that the full snapshot lacks, so the attached keys will expire."
             ));
         }
+        let source_of_users = match self.users_and_roles_snapshot {
+            Some(_) => "full snapshot",
+            None => "replaced data directory",
+        };
         text.add(format_args!(
-            "Users and roles are those of the full snapshot (revision {}); deltas do not record them.",
+            "Users and roles are those of the {source_of_users} (revision {}).",
             self.users_and_roles_revision
         ));
         // etcd does not count a snapshot from the leader as applied. From 3.6 on, a new member then rejects its own

@@ -18,7 +18,13 @@ const ALL_DAMAGES: [Damage; 4] = [
 ];
 
 impl Fixture {
-    fn damaged(&self, history: &History, last: i64, created: i64, damage: Damage) -> &Self {
+    pub(super) fn damaged(
+        &self,
+        history: &History,
+        last: i64,
+        created: i64,
+        damage: Damage,
+    ) -> &Self {
         self.put(
             &format!("Full-00000000-{last:08}-{created}"),
             &history.damaged(last, damage),
@@ -52,22 +58,6 @@ impl Fixture {
             .map(|full| full.key.name.last().get())
             .collect()
     }
-}
-
-/// Returns a snapshot whose users are `names`, with the given records.
-fn with_users(rows: Rows, auth_revision: u64, users: &[(&str, &[u8])]) -> Vec<u8> {
-    let users = users
-        .iter()
-        .map(|(name, record)| (name.as_bytes().to_vec(), record.to_vec()));
-    let auth = Rows::from([(
-        b"authRevision".to_vec(),
-        auth_revision.to_be_bytes().to_vec(),
-    )]);
-    snapshot_of(BTreeMap::from([
-        (bucket::KEY, rows),
-        (bucket::AUTH, auth),
-        (bucket::AUTH_USERS, users.collect()),
-    ]))
 }
 
 #[test]
@@ -142,69 +132,6 @@ fn deleted_older_chain_does_not_fail_the_restore() {
             restored.unwrap().replayed.base_warning().is_some(),
             "{deleted}"
         );
-    }
-}
-
-#[test]
-fn corrupt_user_comes_from_an_older_chain_only_if_no_user_has_changed() {
-    let history = History::puts(20);
-    let (intact, corrupt): (&[u8], &[u8]) = (b"\x0a\x01a", b"\x0a\x09a");
-
-    for (auth_revision, expected) in [(5, ["a"]), (6, ["b"])] {
-        let store = Fixture::new();
-        store.put(
-            "Full-00000000-00000010-100",
-            &with_users(history.rows(10), 5, &[("a", intact)]),
-        );
-        store.delta(&history, 11, 20, 200);
-        let newest = with_users(
-            history.rows(20),
-            auth_revision,
-            &[("a", corrupt), ("b", intact)],
-        );
-        store.put("Full-00000000-00000020-300", &newest);
-
-        let users = store.restore().unwrap().rows(bucket::AUTH_USERS);
-
-        assert_eq!(
-            users.into_keys().collect::<Vec<_>>(),
-            expected.map(str::as_bytes)
-        );
-    }
-}
-
-#[test]
-fn users_of_a_skipped_snapshot_are_reported_and_no_compaction_hides_them() {
-    let history = History::puts(20);
-    let users: [(&str, &[u8]); 1] = [("a", b"\x0a\x01a")];
-
-    for (auth_revision, is_refused) in [(5, false), (6, true)] {
-        let store = Fixture::new();
-        store.put(
-            "Full-00000000-00000010-100",
-            &with_users(history.rows(10), 5, &users),
-        );
-        store.delta(&history, 11, 20, 200);
-
-        let mut rows = history.rows(20);
-        rows.values_mut().next().unwrap()[0] ^= 1;
-        store.put(
-            "Full-00000000-00000020-300",
-            &with_users(rows, auth_revision, &users),
-        );
-
-        let warnings = store.restore().unwrap().replayed.corruption_warnings();
-        let is_reported = warnings.iter().any(|it| it.contains("users or roles"));
-        assert_eq!(is_reported, is_refused, "{warnings:?}");
-
-        let compacted = store.compact(&store.listing(), None);
-        match compacted {
-            Ok(_) => assert!(!is_refused),
-            Err(error) => assert!(
-                is_refused && error.to_string().contains("would hide"),
-                "{error}"
-            ),
-        }
     }
 }
 

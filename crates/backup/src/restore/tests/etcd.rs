@@ -116,6 +116,7 @@ fn restored(root: &TempDir, cluster: &Cluster, node: &Node, options: RestoreOpti
             base_choice: BaseChoice::Newest,
             target: Target::Latest,
             loss: Loss::Refused,
+            users: Users::Newest { replaced: None },
             spool: root.path(),
         };
         let whole = InitialCluster::parse(&cluster.initial(), cluster.token()).unwrap();

@@ -156,6 +156,7 @@ impl Backed {
                 base_choice: BaseChoice::Newest,
                 target: Target::Latest,
                 loss: Loss::Refused,
+                users: Users::Newest { replaced: None },
                 spool: &test.scratch,
             })
         })

@@ -117,6 +117,7 @@ fn restored(root: &TempDir, cluster: &Cluster) -> ReadSoFar {
         base_choice: BaseChoice::Newest,
         target: Target::Latest,
         loss: Loss::Refused,
+        users: Users::Newest { replaced: None },
         spool: root.path(),
     };
     let node = &cluster.nodes[0];

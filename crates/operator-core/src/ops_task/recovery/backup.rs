@@ -2,6 +2,7 @@
 
 use druid_api::TaskResult;
 use druid_backup_core::point::Point;
+use druid_backup_core::restorable::DataLoss;
 use druid_sidecar_core::recovery::test_restore::BackupDefect;
 use druid_upgrade::etcd::version::Minor;
 use jiff::Timestamp;
@@ -42,6 +43,8 @@ pub enum Backup {
         cluster: Option<String>,
         /// The minor version that wrote the full snapshot.
         version: Option<String>,
+        /// The keys or users that the restore lacks. Unknown after an operator restart, but the seed checks it too.
+        loss: Option<Box<DataLoss>>,
     },
 }
 
@@ -58,6 +61,7 @@ impl Backup {
                 written: None,
                 cluster: None,
                 version: None,
+                loss: None,
             },
             Some(_) | None => Self::NotChecked,
         }
@@ -77,6 +81,7 @@ impl Backup {
                         .as_str()
                         .filter(|version| version.parse().is_ok_and(Minor::is_decided))
                         .map(str::to_owned),
+                    loss: serde_json::from_value(body["loss"].clone()).unwrap_or_default(),
                 };
             }
             Err(refusal) => refusal,
@@ -148,6 +153,13 @@ impl Backup {
             return None;
         };
         version.clone()
+    }
+
+    pub(super) fn loss(&self) -> Option<&DataLoss> {
+        let Self::Restorable { loss, .. } = self else {
+            return None;
+        };
+        loss.as_deref()
     }
 
     pub(super) fn written(&self) -> Option<Timestamp> {

@@ -1,6 +1,7 @@
 //! The options and the timeouts of a recovery.
 
 use druid_api::{RecoverFromQuorumLoss, RecoveryTimeouts, names};
+use druid_backup_core::restorable::Loss;
 use druid_upgrade::etcd::size::MAX_ALLOWANCE;
 use druid_util::duration::GoDuration;
 use jiff::SignedDuration;
@@ -18,8 +19,12 @@ pub(in crate::ops_task) const POLICY: Policy = Policy {
 pub(in crate::ops_task) fn parse(
     config: &RecoverFromQuorumLoss,
     confirms: impl Fn(&str) -> bool,
+    annotated_loss: Loss,
 ) -> Result<Timed<Recovery>, Unsupported> {
-    let recovery = Recovery::from_config(config)?;
+    let recovery = Recovery {
+        annotated_loss,
+        ..Recovery::from_config(config)?
+    };
     if !confirms(names::CONFIRM_RECOVERY) {
         return Err(Unsupported::Unconfirmed);
     }
@@ -37,6 +42,8 @@ pub(super) const MIN_TEST_RESTORES: u32 = 2;
 pub struct Recovery {
     /// Whether to proceed although the backup or an unavailable member may have newer data.
     pub allow_data_loss: bool,
+    /// The loss in a corrupt full snapshot that the task's annotation accepts.
+    pub annotated_loss: Loss,
     /// Whether rejoining members get new volumes.
     pub remove_volumes: bool,
     /// Whether the user has stopped the members that the operator cannot hold, and gives up their data.
@@ -84,6 +91,7 @@ impl Recovery {
         let parse = |field, text: &str| positive_duration(text).ok_or_else(|| invalid(field, text));
         Ok(Self {
             allow_data_loss: false,
+            annotated_loss: Loss::Refused,
             remove_volumes: false,
             abandon_other_etcd: false,
             pvc_removal: PvcRemoval::Automatic,
@@ -92,6 +100,15 @@ impl Recovery {
             join_timeout: parse("etcdReadyTimeout", &timeouts.etcd_ready)?,
             restore: None,
         })
+    }
+
+    /// Returns the loss with which the seed may restore a backup.
+    pub(super) fn accepted_loss(&self) -> Loss {
+        if self.allow_data_loss {
+            Loss::Accepted
+        } else {
+            self.annotated_loss
+        }
     }
 
     /// Returns the timeout of the entire task. The margin lets a phase time out first, with a more specific error.

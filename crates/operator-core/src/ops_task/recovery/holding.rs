@@ -122,7 +122,7 @@ impl Recovery {
             return Ok(step);
         }
 
-        let seed = select_seed(inputs, self.allow_data_loss)?;
+        let seed = select_seed(inputs, self.accepted_loss())?;
         Ok(RecoveryStep::instruct(seed.member, seed.instruction))
     }
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use druid_api::{RecoverFromQuorumLoss, RecoveryTimeouts, TaskResult, names};
 use druid_backup_core::point::Point;
+use druid_backup_core::restorable::Loss;
 use druid_backup_core::timeline::{REVISION_BUMP, TimelineId};
 use druid_etcd_format::Revision;
 use druid_sidecar_core::recovery::{
@@ -31,6 +32,7 @@ const BEGAN: Timestamp = Timestamp::UNIX_EPOCH;
 pub(super) fn wanted(allow_data_loss: bool, remove_volumes: bool) -> Recovery {
     Recovery {
         allow_data_loss,
+        annotated_loss: Loss::Refused,
         remove_volumes,
         abandon_other_etcd: false,
         pvc_removal: PvcRemoval::Automatic,
@@ -47,6 +49,7 @@ pub(super) fn restorable_to(revision: i64) -> Backup {
         written: Some(BEGAN),
         cluster: Some("c".to_owned()),
         version: None,
+        loss: None,
     }
 }
 

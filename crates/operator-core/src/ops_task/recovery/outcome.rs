@@ -48,16 +48,15 @@ pub(super) fn seed_result(
         result.backup_version = None;
     }
 
-    let unused = seed
-        .resources
-        .instruction_of(cluster.task)
+    let instruction = seed.resources.instruction_of(cluster.task);
+    let unused = instruction
         .and_then(|instruction| instruction.unused.clone())
         .unwrap_or_default();
 
     let mut losses = Vec::new();
     if let Some(restore) = &mut result.restore {
         // A restore task discards writes on purpose, so it reports how to undo that instead of a loss.
-        record_seed_outcome(restore, bump);
+        record_seed_outcome(restore, instruction.and_then(|it| it.plan), bump);
     } else {
         let revision = recovered_data_revision(&result, serving_revision);
         let higher_backup = result.backup_revision.filter(|tested| *tested > revision);

@@ -11,9 +11,10 @@ use std::collections::BTreeSet;
 
 use druid_api::{RestoreConfig, RestoreResult, TaskResult, names};
 use druid_backup_core::point::{Point, Target};
+use druid_backup_core::restorable::Loss;
 use druid_backup_core::timeline::TaskFingerprint;
 use druid_etcd_format::Revision;
-use druid_sidecar_core::recovery::test_restore::RestoreTarget;
+use druid_sidecar_core::recovery::test_restore::{RestoreTarget, Tested};
 use druid_sidecar_core::recovery::{Instruction, Order, SeedOutcome, SeedPlan};
 use druid_util::lines::excerpt;
 
@@ -36,8 +37,12 @@ pub(in crate::ops_task) fn parse(
     config: &RestoreConfig,
     etcd: &str,
     confirms: impl Fn(&str) -> bool,
+    annotated_loss: Loss,
 ) -> Result<Timed<Recovery>, Unsupported> {
-    let recovery = Recovery::from_restore_config(config, etcd)?;
+    let recovery = Recovery {
+        annotated_loss,
+        ..Recovery::from_restore_config(config, etcd)?
+    };
     if !confirms(names::CONFIRM_RESTORE) {
         return Err(Unsupported::RestoreUnconfirmed);
     }
@@ -71,7 +76,7 @@ impl Restore {
     }
 
     /// Returns the plan for the point in the task's status, or `None` if the status has no valid point.
-    fn plan(&self, cluster: &RecoveryCluster<'_>) -> Option<SeedPlan> {
+    fn plan(&self, cluster: &RecoveryCluster<'_>, loss: Loss) -> Option<SeedPlan> {
         let recorded = cluster.result.restore.as_ref()?;
         let timeline = recorded.timeline.parse().ok()?;
         let revision = Revision::new(recorded.revision)?;
@@ -83,6 +88,8 @@ impl Restore {
             task: self.task,
             timeline: Some(timeline),
             revision: if is_latest { None } else { Some(revision) },
+            loss,
+            restores_users: self.target.restores_users,
             ..revision_bump_plan(cluster)
         })
     }
@@ -104,6 +111,19 @@ impl Recovery {
             restore: Some(Box::new(restore)),
             ..Self::with_timeouts(&config.timeouts, invalid_timeout)?
         })
+    }
+
+    /// Returns the state of the backup after a test restore has reached the target of a restore task.
+    pub fn tested_backup(&self, tested: Tested) -> Backup {
+        match tested.loss {
+            Some(loss) if !self.accepted_loss().accepts(&loss) => Backup::Corrupt(format!(
+                "the backup is damaged; to restore it with a data loss, repeat kubectl druid restore with --accept-loss \
+                 {id}, or create a task with the annotation {}={id}; the loss: {loss}",
+                names::ACCEPT_LOSS,
+                id = loss.id,
+            )),
+            Some(_) | None => Backup::Tested(tested.point, tested.warning),
+        }
     }
 
     /// Tests the restore and records its point, and then puts the members on hold.
@@ -182,7 +202,7 @@ impl Recovery {
         }
 
         let member = select_restore_seed(cluster)?;
-        let Some(plan) = restore.plan(cluster) else {
+        let Some(plan) = restore.plan(cluster, self.accepted_loss()) else {
             let why = "status.result.restore no longer names the tested revision".to_owned();
             return Err(RecoveryBlocker::RestoreFailed { member, why });
         };
@@ -216,6 +236,8 @@ fn parse_target(config: &RestoreConfig) -> Result<RestoreTarget, Unsupported> {
     if is_empty || is_ambiguous {
         return Err(Unsupported::RestoreTarget);
     }
+
+    target.restores_users = config.restore_users.unwrap_or(false);
     Ok(target)
 }
 
@@ -251,7 +273,11 @@ fn require_one_minor_version(cluster: &RecoveryCluster<'_>) -> Result<(), Recove
 }
 
 /// Adds the revision that the seed has restored, and the command that undoes the restore.
-pub(super) fn record_seed_outcome(result: &mut RestoreResult, outcome: Option<&SeedOutcome>) {
+pub(super) fn record_seed_outcome(
+    result: &mut RestoreResult,
+    plan: Option<SeedPlan>,
+    outcome: Option<&SeedOutcome>,
+) {
     let Some(outcome) = outcome else { return };
 
     // The end of the timeline may have moved since the admission.
@@ -266,8 +292,16 @@ pub(super) fn record_seed_outcome(result: &mut RestoreResult, outcome: Option<&S
     {
         result.previous_timeline = Some(timeline.to_string());
         result.previous_revision = Some(revision.get());
+
+        // The restored users are now the newest ones, which an undo would keep.
+        let has_restored_users = plan.is_some_and(|plan| plan.restores_users);
+        let users_flag = if has_restored_users {
+            " --restore-users"
+        } else {
+            ""
+        };
         result.undo = Some(format!(
-            "kubectl druid restore {} --timeline {timeline} --to-revision {revision} --confirm --wait",
+            "kubectl druid restore {} --timeline {timeline} --to-revision {revision}{users_flag} --confirm --wait",
             result.etcd
         ));
     }

@@ -10,6 +10,7 @@
 mod survivors;
 mod unused;
 
+use druid_backup_core::restorable::Loss;
 use druid_backup_core::timeline::TimelineId;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::recovery::{Instruction, Lineage, MemberData, Order, SeedPlan};
@@ -53,9 +54,10 @@ impl DataSource<'_> {
 /// Selects the seed of a recovery, once every member has reported its data or may be skipped.
 pub(super) fn select_seed(
     inputs: &RecoveryInputs<'_>,
-    allow_data_loss: bool,
+    accepted: Loss,
 ) -> Result<SelectedSeed, RecoveryBlocker> {
     let cluster = &inputs.cluster;
+    let allow_data_loss = accepted == Loss::Accepted;
 
     let best = best_survivor(cluster)?;
     let source = match best {
@@ -72,12 +74,7 @@ pub(super) fn select_seed(
         },
         DataSource::Backup { side, timeline } => SelectedSeed {
             member: select_restorer(cluster, side)?,
-            instruction: restore_instruction(
-                cluster,
-                inputs.backup_of(side),
-                timeline,
-                allow_data_loss,
-            ),
+            instruction: restore_instruction(cluster, inputs.backup_of(side), timeline, accepted)?,
         },
     };
     if !unused.copies.is_empty() {
@@ -254,11 +251,18 @@ fn restore_instruction(
     cluster: &RecoveryCluster<'_>,
     backup: &Backup,
     timeline: Option<TimelineId>,
-    allow_data_loss: bool,
-) -> Instruction {
+    accepted: Loss,
+) -> Result<Instruction, RecoveryBlocker> {
+    if let Some(loss) = backup.loss()
+        && !accepted.accepts(loss)
+    {
+        return Err(RecoveryBlocker::IncompleteBackup(loss.clone()));
+    }
+
     let tested_revision = backup.revision().and_then(Revision::new);
     let mut plan = SeedPlan {
         timeline,
+        loss: accepted,
         ..revision_bump_plan(cluster)
     };
 
@@ -268,14 +272,14 @@ fn restore_instruction(
     }
 
     // The store can lose snapshots between the test and the restore. The seed must then fail instead of restoring less.
-    if !allow_data_loss {
+    if accepted != Loss::Accepted {
         plan.tested = tested_revision;
     }
 
-    Instruction {
+    Ok(Instruction {
         plan: Some(plan),
         ..Instruction::new(cluster.task, Order::Restore)
-    }
+    })
 }
 
 /// Returns a plan that bumps the revision above that of every member and of the backup. Clients may have seen any of
@@ -293,6 +297,8 @@ pub(super) fn revision_bump_plan(cluster: &RecoveryCluster<'_>) -> SeedPlan {
         revision: None,
         tested: None,
         task: None,
+        loss: Loss::Refused,
+        restores_users: false,
     }
 }
 

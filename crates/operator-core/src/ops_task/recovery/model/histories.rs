@@ -1,10 +1,12 @@
 //! The restore task, and the choice of a recovery's source by history.
 
 use druid_api::EtcdOpsTask;
+use druid_backup_core::restorable::DataLoss;
+use druid_sidecar_core::recovery::SeedPlan;
 
 use super::*;
 use crate::arbiter::Activity;
-use crate::ops_task::{NotRestorable, Task, restore_check};
+use crate::ops_task::{Kind, NotRestorable, Task, restore_check};
 
 fn current(holds: &[MemberData], backup: Backup, lineage: Lineage) -> ModelState {
     ModelState {
@@ -252,6 +254,105 @@ fn failed_check_rejects_the_restore() {
         assert_eq!(blocker, RecoveryBlocker::RestoreRefused(why()));
         assert!(blocker.rejects());
     }
+}
+
+const INCOMPLETE: &str = "Full-00000000-00000040-1700000000";
+
+fn missing_keys() -> DataLoss {
+    DataLoss {
+        id: INCOMPLETE.parse().unwrap(),
+        description: "keys are missing".to_owned(),
+    }
+}
+
+fn with_annotation(config: &serde_json::Value, accepted: &str) -> Recovery {
+    let object = json!({
+        "metadata": {
+            "name": "t",
+            "annotations": {names::CONFIRM_RESTORE: "true", names::CONFIRM_RECOVERY: "true", names::ACCEPT_LOSS: accepted},
+        },
+        "spec": {"etcdName": "m", "config": config},
+    });
+    let task = Task::of(&serde_json::from_value::<EtcdOpsTask>(object).unwrap());
+    let Kind::Recovery(recovery) = task.wanted.unwrap().kind else {
+        panic!("{config}");
+    };
+    recovery
+}
+
+fn seed_plan(steps: &[RecoveryStep]) -> SeedPlan {
+    let plan = steps.iter().find_map(|step| {
+        let RecoveryStep::Instruct(instructions) = step else {
+            return None;
+        };
+        instructions
+            .iter()
+            .find_map(|(_, instruction)| instruction.as_ref()?.plan)
+    });
+    plan.unwrap()
+}
+
+#[test]
+fn restore_task_passes_on_the_loss_that_it_names_and_its_choice_of_users() {
+    let config = json!({"restore": {"revision": 50, "restoreUsers": true}});
+    let tested = json!({"point": point(50), "bytes": 1, "loss": missing_keys()});
+    let model = |wanted: &Recovery| ModelState {
+        backup: wanted.tested_backup(serde_json::from_value(tested.clone()).unwrap()),
+        ..serving(&[data(1, 1, 60)])
+    };
+
+    let wanted = with_annotation(&config, "true");
+    let refusal = blocker(model(&wanted), &wanted);
+    assert!(
+        refusal.rejects()
+            && refusal
+                .to_string()
+                .contains(&format!("--accept-loss {INCOMPLETE}"))
+    );
+
+    let wanted = with_annotation(&config, INCOMPLETE);
+    let mut model = model(&wanted);
+    let plan = seed_plan(&model.run(&wanted, 0));
+    assert!(plan.restores_users && plan.loss.accepts(&missing_keys()));
+    assert!(
+        model
+            .result
+            .restore
+            .unwrap()
+            .undo
+            .unwrap()
+            .contains("--restore-users")
+    );
+}
+
+#[test]
+fn recovery_needs_an_accepted_loss_only_if_it_restores_the_incomplete_backup() {
+    let config = json!({"recoverFromQuorumLoss": {}});
+    let response =
+        json!({"revision": 100, "writtenAt": BEGAN, "cluster": "c", "loss": missing_keys()});
+    let backup =
+        Backup::NotChecked.after_response("m-0", 200, None, response.to_string().as_bytes());
+    let nothing = [
+        MemberData::Nothing,
+        MemberData::Nothing,
+        MemberData::Nothing,
+    ];
+    let without_data = || ModelState::of(&nothing, backup.clone());
+
+    let unaccepted = with_annotation(&config, "");
+    assert_eq!(
+        blocker(without_data(), &unaccepted),
+        RecoveryBlocker::IncompleteBackup(missing_keys())
+    );
+
+    for accepted in [with_annotation(&config, INCOMPLETE), wanted(true, false)] {
+        let plan = seed_plan(&without_data().run(&accepted, 0));
+        assert!(plan.loss.accepts(&missing_keys()));
+    }
+
+    let holds = [data(2, 9, 120), MemberData::Nothing, MemberData::Nothing];
+    let mut intact = current(&holds, backup.clone(), Lineage::Current);
+    assert_eq!(seeds(&intact.run(&unaccepted, 0))[0].1, Order::Fork);
 }
 
 #[test]

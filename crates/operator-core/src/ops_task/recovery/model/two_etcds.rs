@@ -159,6 +159,7 @@ fn higher_backup_of_another_history_replaces_nothing() {
         let volumes = [(member(0), volume), (member(1), None)].into();
         let mut model = holding(&volumes, &with_other(1..2), [Some(5), Some(9)]);
         model.other_backup = Backup::Restorable {
+            loss: None,
             revision: 9,
             written: Some(written),
             cluster: Some(cluster.to_owned()),

@@ -1,7 +1,8 @@
 //! A single member without a backup store, which may start empty.
 
-use druid_api::names::START_EMPTY;
-use druid_sidecar_core::data_loss::{DataPolicy, LossReport};
+use druid_api::names::{ACCEPT_LOSS, START_EMPTY};
+use druid_backup_core::restorable::Loss;
+use druid_sidecar_core::data_loss::{DataPolicy, LossReport, accepted_loss};
 use druid_sidecar_core::lease::annotate;
 use serde_json::{Value, json};
 
@@ -67,6 +68,32 @@ fn protected_data_is_disposable_only_while_the_annotation_is_set() {
             })
             .await;
             assert_eq!(policy(simulation), expected);
+        }
+    });
+}
+
+#[test]
+fn member_accepts_a_loss_only_while_the_etcd_names_it() {
+    let snapshot = "Full-00000000-00000041-1700000000.gz";
+    case(true, async |simulation| {
+        create_disposable(simulation).await;
+        for (annotations, expected) in [
+            (
+                json!({ ACCEPT_LOSS: snapshot }),
+                Loss::Only(snapshot.parse().unwrap()),
+            ),
+            (json!({ ACCEPT_LOSS: "true" }), Loss::Refused),
+            (
+                json!({ ACCEPT_LOSS: "41" }),
+                Loss::Only("41".parse().unwrap()),
+            ),
+            (json!({}), Loss::Refused),
+        ] {
+            edit(simulation, |etcd| {
+                etcd["metadata"]["annotations"] = annotations;
+            })
+            .await;
+            assert_eq!(accepted_loss(&simulation.get("leases", "c-0")), expected);
         }
     });
 }

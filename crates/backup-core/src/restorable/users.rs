@@ -1,0 +1,216 @@
+//! Selects the users, roles and passwords of a restored cluster.
+//!
+//! **Invariant:** a restore keeps the newest users that it can read, and reports a loss if newer ones are known to exist. It
+//! therefore revives no revoked password, and does not disable authentication, unless the user asks for that.
+//!
+//! No delta records a change of users, so there are two sources. Each change causes a full snapshot, and the data that the
+//! restore replaces can have a change that no snapshot has yet. etcd's auth revision shows which source is newer.
+
+use std::collections::BTreeSet;
+
+use druid_etcd_format::Revision;
+
+use super::{DataLoss, LossId};
+use crate::auth::{AuthState, AuthTables};
+use crate::listing::{Listing, Object};
+use crate::names::Key;
+use crate::timeline::TimelineId;
+
+/// Returns the timelines that may have the newest users of the selected timeline's cluster, newest first.
+fn timelines_with_users(listing: &Listing) -> Vec<TimelineId> {
+    let timelines = listing.timelines();
+    let restored = listing.timeline().id;
+    let ancestors: BTreeSet<_> = timelines.lineage(restored).map(|it| it.id).collect();
+
+    // The users of another cluster, or of one that has started empty, would lock out the clients of the restored data.
+    let is_same_cluster = |current: TimelineId| {
+        let mut lineage = timelines.lineage(current);
+        lineage.any(|timeline| ancestors.contains(&timeline.id))
+    };
+    match timelines.default_for(None) {
+        Ok(current) if current > restored && is_same_cluster(current) => vec![current, restored],
+        Ok(_) | Err(_) => vec![restored],
+    }
+}
+
+/// Returns the full snapshots that were taken after `base`, which is on the selected timeline, newest first.
+pub fn later_full_snapshots(listing: &Listing, base: &Key) -> Vec<Object> {
+    let mut snapshots = Vec::new();
+    for timeline in timelines_with_users(listing) {
+        let listing = listing.on(timeline);
+        let later = listing.bases().take_while(|full| full.key != *base);
+        snapshots.extend(later.cloned());
+    }
+    snapshots
+}
+
+/// The users of a database.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundUsers {
+    pub tables: AuthTables,
+    /// The revision of the keys in that database.
+    pub revision: Revision,
+}
+
+/// What the full snapshots show about the users.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackedUpUsers {
+    /// The newest full snapshot with readable users, or else the base of the restore.
+    pub snapshot: Key,
+    /// `None` if corruption hides the state.
+    pub state: Option<AuthState>,
+    /// The newest of the later full snapshots whose users are corrupt, but whose state is known.
+    pub unreadable: Option<(Key, AuthState)>,
+}
+
+/// Where the users of a restored cluster come from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UserSelection {
+    /// [`BackedUpUsers::snapshot`], although newer users are lost, if any.
+    Backup(Option<DataLoss>),
+    /// The data that the restore replaces.
+    Replaced,
+}
+
+impl BackedUpUsers {
+    /// `members` is the size of the restored cluster.
+    pub fn select(&self, replaced: Option<&FoundUsers>, members: usize) -> UserSelection {
+        let restored = &self.snapshot;
+
+        if replaced.is_some_and(|replaced| self.is_superseded_by(replaced)) {
+            if members <= 1 {
+                return UserSelection::Replaced;
+            }
+
+            // Each member is restored on its own machine, and all must get the same users.
+            return UserSelection::Backup(Some(DataLoss {
+                id: LossId::of_snapshot(&restored.name),
+                description: format!(
+                    "the replaced data has newer users, roles or passwords than the backups, but several members can \
+                     get only the older ones of {restored}"
+                ),
+            }));
+        }
+
+        match &self.unreadable {
+            Some((corrupt, state)) if self.differs_from(*state) => {
+                UserSelection::Backup(Some(DataLoss {
+                    id: LossId::of_snapshot(&corrupt.name),
+                    description: format!(
+                        "the newest users, roles and passwords are unreadable in the corrupt {corrupt}, and only the \
+                         older ones of {restored} are available"
+                    ),
+                }))
+            }
+            Some(_) | None => UserSelection::Backup(None),
+        }
+    }
+
+    fn differs_from(&self, other: AuthState) -> bool {
+        self.state.is_none_or(|state| state.differs_from(other))
+    }
+
+    fn is_superseded_by(&self, replaced: &FoundUsers) -> bool {
+        let state = replaced.tables.state;
+        let (newest, newest_state) = match &self.unreadable {
+            Some((corrupt, state)) => (corrupt, *state),
+            None => (&self.snapshot, self.state.unwrap_or(AuthState::UNUSED)),
+        };
+        if !self.differs_from(state) || state.precedes(newest_state) {
+            return false;
+        }
+
+        // A restore of older users lowers the auth revision, so a volume that has missed that restore only looks newer.
+        let is_outdated = replaced.revision < newest.name.last();
+        let keeps_authentication = state.is_enabled() && !newest_state.is_enabled();
+        !is_outdated || keeps_authentication
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::names::Prefix;
+
+    const OLD: &str = "v2/Full-00000000-00000010-1000";
+    const NEW: &str = "v2/Full-00000000-00000020-2000";
+
+    fn key(text: &str) -> Key {
+        Key::parse(&Prefix::default(), text).unwrap()
+    }
+
+    fn state(revision: u64, enabled: bool) -> AuthState {
+        AuthState {
+            revision,
+            enabled: Some(enabled),
+        }
+    }
+
+    fn backed_up(state: AuthState, unreadable: Option<AuthState>) -> BackedUpUsers {
+        BackedUpUsers {
+            snapshot: key(OLD),
+            state: Some(state),
+            unreadable: unreadable.map(|state| (key(NEW), state)),
+        }
+    }
+
+    fn replaced(state: AuthState, revision: i64) -> FoundUsers {
+        FoundUsers {
+            tables: AuthTables {
+                state,
+                ..AuthTables::empty()
+            },
+            revision: Revision::new(revision).unwrap(),
+        }
+    }
+
+    fn lost(selection: UserSelection) -> Option<LossId> {
+        let UserSelection::Backup(loss) = selection else {
+            panic!("{selection:?}");
+        };
+        loss.map(|loss| loss.id)
+    }
+
+    #[test]
+    fn replaced_data_provides_the_users_only_if_they_are_newer() {
+        for (stored, local, revision, is_used) in [
+            (state(5, true), state(6, true), 10, true),
+            (state(5, false), state(5, true), 10, true),
+            (state(5, true), state(6, false), 10, true),
+            (state(5, true), state(5, true), 30, false),
+            (state(5, true), state(1, false), 30, false),
+            // The volume is outdated.
+            (state(5, true), state(9, true), 9, false),
+            (state(1, false), state(9, true), 9, true),
+        ] {
+            let selection = backed_up(stored, None).select(Some(&replaced(local, revision)), 1);
+            let expected = if is_used {
+                UserSelection::Replaced
+            } else {
+                UserSelection::Backup(None)
+            };
+            assert_eq!(selection, expected, "{stored:?} {local:?} {revision}");
+        }
+    }
+
+    #[test]
+    fn unreadable_users_are_a_loss_if_they_differ_and_have_no_other_copy() {
+        let (older, newer) = (state(5, true), state(6, true));
+        let changed = backed_up(older, Some(newer));
+
+        assert_eq!(lost(backed_up(older, Some(older)).select(None, 1)), None);
+        for local in [None, Some(replaced(older, 30))] {
+            let id = lost(changed.select(local.as_ref(), 1));
+            assert_eq!(id, Some(LossId::of_snapshot(&key(NEW).name)));
+        }
+        let copy = replaced(newer, 30);
+        assert_eq!(changed.select(Some(&copy), 1), UserSelection::Replaced);
+    }
+
+    #[test]
+    fn several_members_cannot_keep_the_users_of_one_directory() {
+        let local = replaced(state(6, true), 30);
+        let selection = backed_up(state(5, true), None).select(Some(&local), 3);
+        assert!(lost(selection).is_some());
+    }
+}

@@ -1,0 +1,163 @@
+//! Reads the users and roles for a restore. `druid_backup_core::restorable` selects among them.
+
+use druid_backup_core::auth::{AuthState, AuthTables, StoredUsers, UserNames};
+use druid_backup_core::listing::Object;
+use druid_backup_core::names::Key;
+use druid_backup_core::restorable::{BackedUpUsers, DataLoss, UserSelection, later_full_snapshots};
+use druid_etcd::data_dir::DataDir;
+use druid_etcd_format::Revision;
+
+use super::base::{Base, BaseDownload};
+use super::evidence::Unreadable;
+use super::progress::Observer;
+use super::read::ReadError;
+use super::replaced;
+use super::source::RestoreSource;
+
+/// Which users and roles a restore writes.
+#[derive(Clone, Copy, Debug)]
+pub enum Users<'a> {
+    /// The newest ones in the backup store, or in the data that the restore replaces.
+    Newest { replaced: Option<&'a DataDir> },
+    /// Those of the full snapshot that the restore starts from.
+    OfBase,
+    /// None, and authentication is disabled.
+    Omitted,
+}
+
+/// The users and roles of a new database.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoredUsers {
+    /// The full snapshot that has them, or `None` if they come from the replaced data.
+    pub snapshot: Option<Key>,
+    /// The revision of that snapshot or data.
+    pub revision: Revision,
+    /// `None` if corruption hides the state.
+    pub state: Option<AuthState>,
+    pub names: Option<UserNames>,
+    /// Set if newer users are known to exist.
+    pub lost: Option<DataLoss>,
+}
+
+impl RestoredUsers {
+    fn of_base(key: &Key, base: &Base) -> Self {
+        let users = StoredUsers::of_database(base.database()).ok();
+        Self {
+            snapshot: Some(key.clone()),
+            revision: base.holds,
+            state: AuthState::of_database(base.database()).ok(),
+            names: users.map(UserNames::from),
+            lost: None,
+        }
+    }
+
+    fn of_tables(snapshot: Option<Key>, revision: Revision, tables: &AuthTables) -> Self {
+        Self {
+            snapshot,
+            revision,
+            state: Some(tables.state),
+            names: Some(tables.names.clone()),
+            lost: None,
+        }
+    }
+}
+
+/// Returns the users for a cluster of `members` members, and their rows unless they are those of the base.
+pub(super) fn select(
+    source: &RestoreSource<'_>,
+    base_key: &Key,
+    base: &Base,
+    members: usize,
+    progress: &dyn Observer,
+) -> Result<(RestoredUsers, Option<AuthTables>), Unreadable> {
+    let of_base = RestoredUsers::of_base(base_key, base);
+    let replaced = match source.users {
+        Users::OfBase => return Ok((of_base, None)),
+        Users::Omitted => return Ok((of_base, Some(AuthTables::empty()))),
+        Users::Newest { replaced } => replaced.and_then(replaced::users),
+    };
+
+    let later = read_later_snapshots(source, base_key, progress)?;
+    let (snapshot, mut users, tables) = match later.readable {
+        Some((key, tables)) => {
+            let users = RestoredUsers::of_tables(Some(key.clone()), key.name.last(), &tables);
+            (key, users, Some(tables))
+        }
+        None => (base_key.clone(), of_base, None),
+    };
+    let backed_up = BackedUpUsers {
+        snapshot,
+        state: users.state,
+        unreadable: later.unreadable,
+    };
+
+    match (backed_up.select(replaced.as_ref(), members), replaced) {
+        (UserSelection::Replaced, Some(found)) => {
+            let users = RestoredUsers::of_tables(None, found.revision, &found.tables);
+            return Ok((users, Some(found.tables)));
+        }
+        (UserSelection::Backup(lost), _) => users.lost = lost,
+        (UserSelection::Replaced, None) => {}
+    }
+    Ok((users, tables))
+}
+
+/// What the full snapshots after the base have.
+#[derive(Default)]
+struct LaterUsers {
+    readable: Option<(Key, AuthTables)>,
+    /// See [`BackedUpUsers::unreadable`].
+    unreadable: Option<(Key, AuthState)>,
+}
+
+/// Reads the snapshots, newest first, until one has readable users. Corruption in the keys of a snapshot does not matter.
+fn read_later_snapshots(
+    source: &RestoreSource<'_>,
+    base: &Key,
+    progress: &dyn Observer,
+) -> Result<LaterUsers, Unreadable> {
+    let mut later = LaterUsers::default();
+
+    for snapshot in later_full_snapshots(source.listing, base) {
+        let key = snapshot.key.clone();
+        match read_users(source, &snapshot, progress) {
+            Ok((_, Some(tables))) => {
+                later.readable = Some((key, tables));
+                break;
+            }
+            Ok((state, None)) => {
+                later.unreadable.get_or_insert((key, state));
+            }
+            // Nothing shows that these users differ, so the snapshot must not block a restore that does not need it.
+            Err(error) if is_permanent(&error) => progress.warn(&format!(
+                "cannot read the users and roles of {key} ({error}); repeat any change of users that only this snapshot has"
+            )),
+            Err(error) => return Err(Box::new((key, error))),
+        }
+    }
+    Ok(later)
+}
+
+fn read_users(
+    source: &RestoreSource<'_>,
+    object: &Object,
+    progress: &dyn Observer,
+) -> Result<(AuthState, Option<AuthTables>), ReadError> {
+    let download = BaseDownload {
+        runtime: source.runtime,
+        location: source.location,
+        object,
+        directory: source.spool,
+        progress,
+    };
+    let scanned = download.scan_outline(None)?;
+    Ok((scanned.auth()?, scanned.auth_tables()))
+}
+
+fn is_permanent(error: &ReadError) -> bool {
+    match error {
+        ReadError::Damaged(_) => true,
+        ReadError::Store(error) => error.is_unretrievable() || error.key_error().is_some(),
+        ReadError::Spool(_) => false,
+    }
+}

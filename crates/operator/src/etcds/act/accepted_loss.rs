@@ -1,0 +1,35 @@
+//! Copies the Etcd's annotation `accept-loss` to the member Leases, where a sidecar reads it before a restore.
+
+use druid_api::annotation;
+use druid_api::names::ACCEPT_LOSS;
+use druid_backup_core::restorable::LossId;
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::ResourceExt as _;
+use kube::api::ApiResource;
+use serde_json::json;
+
+use crate::etcds::apis::Apis;
+use crate::etcds::observe::view::EtcdView;
+use crate::request::ApiError;
+
+pub(crate) async fn publish_accepted_loss(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+    leases: &[Lease],
+) -> Result<(), ApiError> {
+    let accepted = annotation(&view.etcd.metadata, ACCEPT_LOSS)
+        .and_then(|value| value.parse::<LossId>().ok())
+        .map(String::from);
+    let patch = json!({ "metadata": { "annotations": { ACCEPT_LOSS: accepted } } });
+    let kind = ApiResource::erase::<Lease>(&());
+
+    for lease in leases {
+        let name = lease.name_any();
+        let is_outdated = lease.annotations().get(ACCEPT_LOSS) != accepted.as_ref();
+        if is_outdated && view.spec().members().any(|member| member == name) {
+            apis.change(&view.key.namespace, &kind, &name, &patch)
+                .await?;
+        }
+    }
+    Ok(())
+}
