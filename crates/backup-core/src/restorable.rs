@@ -50,7 +50,7 @@ use super::listing::{Chain, Listing, Object};
 pub use super::point::read_so_far::{BaseFacts, ReadSoFar};
 use super::point::{Cause, Nearest, Target, TimeWarning, Unreachable};
 use super::timeline::TimelineId;
-pub use continuity::{ChainEnd, DeltaEnds, Discontinuity};
+pub use continuity::{ChainEnd, DeltaEnds, Discontinuity, record_discontinuities};
 pub use incomplete_base::describe_corrupt_base;
 pub use loss::{DataLoss, InvalidLossId, Loss, LossId};
 pub use prediction::{BackupCoverage, coverage_by_name, pending_comparison, predict};

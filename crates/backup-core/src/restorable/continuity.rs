@@ -4,15 +4,19 @@
 //! [`overlaps`](super::overlaps) to compare. A delta therefore records the fingerprint of the revision before it. The deltas of
 //! etcd-backup-restore and of druid 0.1.0 lack it, and pass.
 
+use std::collections::BTreeMap;
+
 use druid_etcd_format::Revision;
 use thiserror::Error;
 
-use super::{ReadSoFar, RestoreRequest};
+use super::prediction::request_latest;
+use super::{Loss, ReadSoFar, RestoreRequest, predict};
 use crate::history::Fingerprint;
+use crate::listing::{Chain, Listing};
 use crate::names::Key;
 
-/// The fingerprints on both ends of an intact delta.
-#[derive(Clone, Copy, Debug)]
+/// The fingerprints on both ends of an intact delta. A full snapshot has only the last one.
+#[derive(Clone, Copy, Debug, Default)]
 pub struct DeltaEnds {
     pub continues: Option<Fingerprint>,
     pub last: Option<Fingerprint>,
@@ -21,7 +25,7 @@ pub struct DeltaEnds {
 /// Two adjacent snapshots of different histories.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "{delta} continues another revision {revision} than that of {earlier}, so two clusters may have written to this store"
+    "{delta} follows other changes at revision {revision} than those in {earlier}, so two clusters may have written to this store"
 )]
 pub struct Discontinuity {
     earlier: Key,
@@ -61,6 +65,38 @@ impl<'a> ChainEnd<'a> {
         self.last = ends.last;
         Ok(())
     }
+}
+
+/// Records the snapshots that a restore of the latest revision would skip, for a caller that has read all `ends` already.
+pub fn record_discontinuities(
+    listing: &Listing,
+    ends: &BTreeMap<Key, DeltaEnds>,
+    known: &mut ReadSoFar,
+) {
+    let Ok(request) = request_latest(listing, Loss::Accepted) else {
+        return;
+    };
+
+    // Each round removes a snapshot of the chain, so the loop ends.
+    while let Ok(route) = predict(listing, known, Loss::Accepted)
+        && let Err(found) = require_continuous(&route.chain, ends)
+    {
+        let skipped = request.snapshot_to_skip(&found, known);
+        known.damaged.insert(skipped, found.to_string());
+    }
+}
+
+fn require_continuous(
+    chain: &Chain,
+    ends: &BTreeMap<Key, DeltaEnds>,
+) -> Result<(), Box<Discontinuity>> {
+    let ends_of = |key| ends.get(key).copied().unwrap_or_default();
+
+    let mut end = ChainEnd::new(&chain.base.key, ends_of(&chain.base.key).last);
+    for delta in &chain.deltas {
+        end.extend(&delta.object.key, ends_of(&delta.object.key))?;
+    }
+    Ok(())
 }
 
 impl RestoreRequest {

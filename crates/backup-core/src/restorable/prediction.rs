@@ -29,7 +29,7 @@ pub fn pending_comparison(listing: &Listing, known: &ReadSoFar) -> Option<Compar
     }
 }
 
-fn request_latest(listing: &Listing, loss: Loss) -> Result<RestoreRequest, Refusal> {
+pub(super) fn request_latest(listing: &Listing, loss: Loss) -> Result<RestoreRequest, Refusal> {
     // Only a restore to a time depends on the current time.
     let now = Timestamp::MAX;
     RestoreRequest::new(listing, &BaseChoice::Newest, Target::Latest, loss, now)

@@ -1,13 +1,15 @@
 //! Verifies every snapshot in a listing.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+use druid_backup_core::history::LastRevision;
 use druid_backup_core::listing::{Listing, Object};
-use druid_backup_core::names::Kind;
-use druid_backup_core::restorable::{BaseFacts, ReadSoFar};
+use druid_backup_core::names::{Key, Kind};
+use druid_backup_core::restorable::{BaseFacts, DeltaEnds, ReadSoFar, record_discontinuities};
 use druid_store::location::Location;
 use tokio::runtime::Handle;
 
@@ -21,9 +23,15 @@ pub(crate) use super::survey_error::SurveyError;
 const PARALLEL_READS: usize = 2;
 
 enum ObjectCheck {
-    Base(BaseFacts),
-    IntactDelta,
+    Base(BaseFacts, DeltaEnds),
+    IntactDelta(DeltaEnds),
     Damaged(String),
+}
+
+#[derive(Default)]
+struct Surveyed {
+    known: ReadSoFar,
+    ends: BTreeMap<Key, DeltaEnds>,
 }
 
 /// Verifies all snapshots and their agreement, and advances the current stage by the stored bytes that it reads. Blocks.
@@ -35,7 +43,7 @@ pub(crate) fn survey(
     progress: &(dyn Observer + Sync),
 ) -> Result<ReadSoFar, Box<SurveyError>> {
     let todo = Mutex::new(listing.snapshots().iter());
-    let known = Mutex::new(Ok(ReadSoFar::default()));
+    let known = Mutex::new(Ok(Surveyed::default()));
     let work = || {
         loop {
             let next = todo.lock().unwrap_or_else(PoisonError::into_inner).next();
@@ -53,28 +61,36 @@ pub(crate) fn survey(
             scope.spawn(work);
         }
     });
-    let mut known = known.into_inner().unwrap_or_else(PoisonError::into_inner)?;
+    let Surveyed { mut known, ends } =
+        known.into_inner().unwrap_or_else(PoisonError::into_inner)?;
     let read = listing.without(|key| known.skipped.contains_key(key));
     agreement::verify(runtime, location, &read, &mut known, directory)?;
+    record_discontinuities(&read, &ends, &mut known);
     Ok(known)
 }
 
 fn note(
-    known: &mut Result<ReadSoFar, Box<SurveyError>>,
+    known: &mut Result<Surveyed, Box<SurveyError>>,
     object: &Object,
     found: Result<ObjectCheck, ReadError>,
     directory: &Path,
 ) {
     let key = object.key.clone();
     match (known.as_mut(), found) {
-        (Ok(known), Ok(ObjectCheck::Base(facts))) => known.record_base(&key, facts),
-        (Ok(known), Ok(ObjectCheck::Damaged(why))) => {
-            known.damaged.insert(key, why);
+        (Ok(surveyed), Ok(ObjectCheck::Base(facts, ends))) => {
+            surveyed.known.record_base(&key, facts);
+            surveyed.ends.insert(key, ends);
         }
-        (Ok(known), Err(ReadError::Store(error)))
+        (Ok(surveyed), Ok(ObjectCheck::IntactDelta(ends))) => {
+            surveyed.ends.insert(key, ends);
+        }
+        (Ok(surveyed), Ok(ObjectCheck::Damaged(why))) => {
+            surveyed.known.damaged.insert(key, why);
+        }
+        (Ok(surveyed), Err(ReadError::Store(error)))
             if error.is_unretrievable() || error.key_error().is_some() =>
         {
-            known.skipped.insert(key, error.kind.to_string());
+            surveyed.known.skipped.insert(key, error.kind.to_string());
         }
         (Ok(_), Err(ReadError::Spool(source))) => {
             let path = directory.to_owned();
@@ -83,7 +99,7 @@ fn note(
         (Ok(_), Err(error @ (ReadError::Damaged(_) | ReadError::Store(_)))) => {
             *known = Err(Box::new(SurveyError::Object { object: key, error }));
         }
-        (Ok(_), Ok(ObjectCheck::IntactDelta)) | (Err(_), _) => {}
+        (Err(_), _) => {}
     }
 }
 
@@ -107,21 +123,50 @@ fn read_one(
                 directory,
                 progress,
             };
-            download
-                .outline()
-                .map(|base| ObjectCheck::Base(base.facts()))
+            check_base(&download)
         }
         Kind::Delta { .. } => {
             progress
                 .advance(object.bytes.unwrap_or(0))
                 .map_err(ReadError::Spool)?;
-            read::events(runtime, location, object, |_| Ok(())).map(|_| ObjectCheck::IntactDelta)
+            check_delta(runtime, location, object)
         }
     };
     match read {
         Err(ReadError::Damaged(why)) => Ok(ObjectCheck::Damaged(why)),
         read => read,
     }
+}
+
+fn check_base(download: &BaseDownload<'_>) -> Result<ObjectCheck, ReadError> {
+    // The fingerprint needs the values of the last revision.
+    let scanned = download.scan_outline(Some(download.object.key.name.last()))?;
+    let base = download.require_restorable(scanned)?;
+
+    let ends = DeltaEnds {
+        continues: None,
+        last: base.last_fingerprint(),
+    };
+    Ok(ObjectCheck::Base(base.facts(), ends))
+}
+
+fn check_delta(
+    runtime: &Handle,
+    location: &Location,
+    delta: &Object,
+) -> Result<ObjectCheck, ReadError> {
+    let mut last = LastRevision::default();
+    let summary = read::events(runtime, location, delta, |event| {
+        if event.revision == delta.key.name.last() {
+            last.push(event);
+        }
+        Ok::<_, ReadError>(())
+    })?;
+
+    Ok(ObjectCheck::IntactDelta(DeltaEnds {
+        continues: summary.continues,
+        last: last.fingerprint(),
+    }))
 }
 
 /// A survey is one stage, to which each snapshot contributes only its stored size.

@@ -201,9 +201,11 @@ fn adjacent_snapshots_of_two_writers_are_not_mixed() {
     for fixture in [after_base, after_delta] {
         let refused = fixture.continuing_delta(&own, 21, 30, 300).refused();
         assert!(
-            refused.contains("continues another revision 20"),
+            refused.contains("follows other changes at revision 20"),
             "{refused}"
         );
+        let verified = predict(&fixture.listing(), &fixture.survey(), Loss::Refused);
+        assert_eq!(verified.unwrap_err().to_string(), refused);
 
         let accepted = fixture.restore_with(Loss::Accepted, BaseChoice::Newest);
         assert_eq!(accepted.unwrap().rows(bucket::KEY), other.rows(20));
