@@ -129,7 +129,7 @@ fn member_of_a_larger_cluster_is_not_restored_alone() {
     let refusal = stderr(&restore_into(&workdir, node).output().unwrap());
     let (_, command) = refusal.split_once("start with: ").unwrap();
     assert!(
-        command.contains(&format!("--name {}", node.name)),
+        command.contains(&format!("--name {}", node.name)) && command.contains("--raft-index"),
         "{command}"
     );
     run_in(&workdir.path(""), command.trim(), 0);

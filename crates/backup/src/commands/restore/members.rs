@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
+use druid_common::clock;
 use druid_etcd::data_dir::StoredCluster;
 use druid_etcd_format::data_dir::{Identity, IdentityError, InitialCluster, NewMember};
 use druid_upgrade::etcd::member::MemberName;
@@ -31,47 +32,54 @@ pub(super) fn identity(
     replaced: &StoredCluster,
     typed: &CommandLine,
 ) -> Result<Identity, MemberError> {
-    let token = &args.initial_cluster_token;
     let has_flags = args.name.is_some()
         || args.initial_cluster.is_some()
         || !args.initial_advertise_peer_urls.is_empty();
-
-    match replaced.members.as_slice() {
-        _ if has_flags => {}
-        [] => {}
-        [only] => {
-            let cluster = InitialCluster::parse(&member_list(&replaced.members), token);
-            // A corrupt record must not block the restore.
-            if let Ok(identity) =
-                cluster.and_then(|it| it.member(&only.name, &only.peer_urls.join(",")))
-            {
-                return Ok(identity);
-            }
-        }
-        members => return Err(several_members(members, replaced, typed)),
+    if has_flags {
+        return Ok(from_flags(args)?);
     }
 
+    match replaced.members.as_slice() {
+        [] => Ok(from_flags(args)?),
+        // A corrupt record must not block the restore.
+        [only] => Ok(single_member(only, args).or_else(|_| from_flags(args))?),
+        members => {
+            // A new raft index lets clients log in again, and lets backups tell this restore from an earlier one.
+            let index = args
+                .raft_index
+                .unwrap_or(clock::now().as_microsecond().unsigned_abs());
+            let command = typed.clone().with("--raft-index", index);
+            Err(several_members(members, replaced, command))
+        }
+    }
+}
+
+fn single_member(member: &NewMember, args: &Args) -> Result<Identity, IdentityError> {
+    let list = member_list(std::slice::from_ref(member));
+    InitialCluster::parse(&list, &args.initial_cluster_token)?
+        .member(&member.name, &member.peer_urls.join(","))
+}
+
+fn from_flags(args: &Args) -> Result<Identity, IdentityError> {
     let default_cluster = format!("{DEFAULT_NAME}={DEFAULT_PEER_URL}");
     let cluster = InitialCluster::parse(
         args.initial_cluster.as_ref().unwrap_or(&default_cluster),
-        token,
+        &args.initial_cluster_token,
     )?;
     let name = MemberName::from(args.name.as_deref().unwrap_or(DEFAULT_NAME));
     let peer_urls = match args.initial_advertise_peer_urls.as_slice() {
         [] => DEFAULT_PEER_URL.to_owned(),
         urls => urls.join(","),
     };
-    Ok(cluster.member(&name, &peer_urls)?)
+    cluster.member(&name, &peer_urls)
 }
 
 fn several_members(
     members: &[NewMember],
     replaced: &StoredCluster,
-    typed: &CommandLine,
+    command: CommandLine,
 ) -> MemberError {
-    let command = typed
-        .clone()
-        .with("--initial-cluster", member_list(members));
+    let command = command.with("--initial-cluster", member_list(members));
     let command = match members
         .iter()
         .find(|member| Some(member.id) == replaced.own)
