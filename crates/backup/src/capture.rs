@@ -22,7 +22,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use history::{fingerprint, has_all_events, of_etcd, origin_of};
+pub(crate) use history::has_all_events;
+use history::{ETCD_CALL_TIMEOUT, fingerprint, of_etcd, origin_of};
 use leases::Leases;
 pub(crate) use spool::SealedFile;
 use spool::{Spool, SpoolError};
@@ -285,7 +286,13 @@ impl CaptureTask {
         };
         self.before = etcd;
         let is_observed = self.state.last.is_some_and(|last| last.revision == before);
-        if history == History::Same && !is_observed && has_all_events(client, before).await {
+        if history == History::Same
+            && !is_observed
+            && matches!(
+                has_all_events(client, before, ETCD_CALL_TIMEOUT).await,
+                Ok(true)
+            )
+        {
             self.state.last = etcd;
         }
         Ok(history)

@@ -15,7 +15,7 @@ use druid_backup_core::snapshotter::Event;
 use druid_backup_core::timeline::Timeline;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd::full_snapshot::{Checksum, FullSnapshot, FullSnapshotError};
-use druid_etcd::{Client, Error as EtcdError, Keys, Kind, RangeOptions};
+use druid_etcd::{Client, Error as EtcdError};
 use druid_etcd_format::Revision;
 use druid_etcd_format::snapshot_file::SnapshotDamage;
 use druid_sidecar_core::metrics::Failure;
@@ -32,6 +32,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::scan::{ScanError, SnapshotScan};
 use super::meter::{Channel, Meter};
+use crate::capture::has_all_events;
 
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -186,19 +187,10 @@ async fn require_visible_gap(
     client: &Client,
     deadline: Duration,
 ) -> Result<(), FullError> {
-    // etcd serves the revision of its compaction, and none before it.
-    let options = RangeOptions {
-        revision: missing.get() - 1,
-        serializable: true,
-        ..RangeOptions::default()
-    };
-
-    match client.range(Keys::One(&[0]), options, deadline).await {
-        Ok(_) => Ok(()),
-        Err(error) if matches!(error.kind, Kind::Compacted(_)) => {
-            Err(FullError::HidesLoss(missing))
-        }
-        Err(error) => Err(error.into()),
+    if has_all_events(client, missing, deadline).await? {
+        Ok(())
+    } else {
+        Err(FullError::HidesLoss(missing))
     }
 }
 

@@ -14,7 +14,7 @@ use super::leases::Leases;
 use super::spool;
 
 /// The timeout is short because etcd sends past events immediately.
-const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A defragmentation delays the start of a snapshot stream.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,14 +58,23 @@ pub(crate) async fn of_etcd(
 }
 
 /// Returns whether etcd has compacted only earlier revisions. A compaction at `revision` can remove some of its events.
-pub(super) async fn has_all_events(client: &Client, revision: Revision) -> bool {
+pub(crate) async fn has_all_events(
+    client: &Client,
+    revision: Revision,
+    deadline: Duration,
+) -> Result<bool, Error> {
+    // etcd serves the revision of its compaction, and none before it.
     let options = RangeOptions {
         revision: revision.get() - 1,
         serializable: true,
         ..RangeOptions::default()
     };
-    let read = client.range(Keys::One(&[0]), options, ETCD_CALL_TIMEOUT);
-    read.await.is_ok()
+
+    match client.range(Keys::One(&[0]), options, deadline).await {
+        Ok(_) => Ok(true),
+        Err(error) if matches!(error.kind, Kind::Compacted(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 /// Returns the fingerprint of the last revision in `events`.

@@ -14,7 +14,7 @@ use super::{Args, Error, metrics, stop};
 use crate::snapshots::{self, Leadership, SnapshotterHandle};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// Together with the rest of the shutdown, this stays within the 90 seconds that systemd allows by default.
+/// The final delta can take a minute after this, and systemd kills a service 90 seconds after its stop by default.
 const USERS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// `clients` must not be empty.
