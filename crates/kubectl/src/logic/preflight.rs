@@ -21,7 +21,7 @@ use serde::Serialize;
 pub use self::blocker::UpgradeBlocker;
 use self::members::Member;
 use super::colour::Colours;
-use super::etcd_object::{EtcdObject, is_acknowledged, is_paused, is_suspended};
+use super::etcd_object::{EtcdObject, is_acknowledged, is_hibernated, is_paused, is_suspended};
 use super::table::{Cell, lines};
 use super::version_change::{ReportedVersions, VersionRefusal, describe_path, missing_image};
 
@@ -89,7 +89,7 @@ impl PreflightReport {
     fn check_all(&mut self, etcd: &Etcd, inputs: &PreflightInputs) {
         let nothing = EtcdStatus::default();
         let status = etcd.status.as_ref().unwrap_or(&nothing);
-        self.hibernated = etcd.spec.replicas.0 == 0;
+        self.hibernated = is_hibernated(etcd);
         self.check_requests(etcd, inputs.to);
         self.check_versions(etcd, inputs.to);
         self.check_spec(etcd);

@@ -24,6 +24,7 @@ use crate::logic::EtcdObject;
 use crate::logic::doctor::Act;
 use crate::logic::doctor::backups::{covered_revision, identity, lease, store};
 use crate::logic::doctor::remedy::{only, run};
+use crate::logic::etcd_object::is_hibernated;
 pub use estimate::Estimate;
 
 #[derive(Clone, Debug)]
@@ -186,7 +187,7 @@ pub fn plan(observed: &RestorePlanInputs, now: Timestamp) -> Plan {
         StoreReport::Silent(why) => plan.by_leases(etcd, &observed.leases, why),
     }
     plan.by_check(&observed.check);
-    plan.is_hibernated = etcd.spec.replicas.0 == 0;
+    plan.is_hibernated = is_hibernated(etcd);
     plan.revisions_lost = lost(&plan.revision, &plan.present_revision);
     plan.commands = commands(etcd, plan.verdict);
     plan
@@ -378,7 +379,7 @@ fn commands(etcd: &Etcd, verdict: Restorability) -> Vec<Act> {
             "after permanent quorum loss, recover from the most up-to-date member, or from this backup if it is newer",
             format!("kubectl druid recover {name} -n {namespace} --confirm --wait"),
         ));
-    } else if etcd.spec.replicas.0 == 0 {
+    } else if is_hibernated(etcd) {
         acts.push(only(
             "no restore is needed to resume the Etcd, whose members start from their volumes",
         ));

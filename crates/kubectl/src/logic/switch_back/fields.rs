@@ -4,6 +4,8 @@ use druid_api::own_fields::OwnField;
 use druid_api::{BootstrapPhase, Etcd};
 use druid_operator_core::status::auth::needs_credentials;
 
+use crate::logic::etcd_object::is_hibernated;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Consequence {
     /// A feature ends, but clients and backups keep working.
@@ -129,10 +131,9 @@ fn may_have_encrypted_backups(etcd: &Etcd) -> bool {
         return false;
     }
 
-    let is_hibernated = etcd.spec.replicas.0 == 0;
     let is_requested = etcd
         .backup_encryption()
-        .is_some_and(|settings| settings.enabled != Some(false) || is_hibernated);
+        .is_some_and(|settings| settings.enabled != Some(false) || is_hibernated(etcd));
     let is_applied = etcd
         .status
         .as_ref()
