@@ -47,8 +47,13 @@ pub fn say(text: impl Into<Lines>) -> io::Result<()> {
 
 /// Prints a sanitized line to stderr.
 pub fn eprint_line(line: impl Display) {
+    eprint(&Line::new(line));
+}
+
+/// Like [`eprint_line`], for a line that is already sanitized.
+pub fn eprint(line: &Line) {
     // If stderr is closed, the exit code still reports the result.
-    let _ = writeln!(io::stderr(), "{}", Line::new(line));
+    let _ = writeln!(io::stderr(), "{line}");
 }
 
 /// Prints a serialized document to stdout. Fails if stdout is closed.

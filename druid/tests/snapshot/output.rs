@@ -144,4 +144,15 @@ fn queries_print_a_key_that_looks_like_a_url_with_a_password() {
     }
     let found = json(&succeed(&mut druid(&["get", &store, key, "--output=json"])));
     assert_eq!(found["key"], key);
+
+    let absent = format!("{key}/absent");
+    for query in [
+        &["history", &store, "--prefix", &absent][..],
+        &["diff", &store, "--from-revision=2", "--prefix", &absent],
+        &["get", &store, &absent],
+        &["get", &store, &absent, "--keys-only"],
+    ] {
+        let warning = stderr(&druid(query).output().unwrap());
+        assert!(warning.contains(&absent), "{query:?}: {warning}");
+    }
 }

@@ -8,6 +8,7 @@ use druid_backup_core::changes::Escaped;
 use druid_common::text;
 use druid_objects::{EncryptionKeys, ObjectProblem, Secrets, SizeLimit};
 use druid_upgrade::problem::Diagnostic;
+use druid_util::lines::Line;
 use druid_util::units::counted;
 use thiserror::Error;
 
@@ -117,14 +118,14 @@ impl Problems {
 
         for problem in problems {
             let key = Escaped(key.to_vec());
-            output::warn(self.command, &format!("{key}: {}", describe(problem)));
+            output::warn_with_keys(self.command, &format!("{key}: {}", describe(problem)));
         }
     }
 
     /// Reports all keys that have the same problem in one message, at the end.
     pub(super) fn report_grouped(&mut self, key: &[u8], problem: &impl Diagnostic) {
         self.incomplete_keys += 1;
-        self.add_to_group(key, describe(problem));
+        self.add_to_group(key, describe(problem).into());
     }
 
     /// Like [`Self::report_grouped`], but the result still counts as complete.
@@ -135,7 +136,7 @@ impl Problems {
     /// Names the key at once. The result still counts as complete.
     pub(super) fn warn(&self, key: &[u8], problem: &impl Diagnostic) {
         let key = Escaped(key.to_vec());
-        output::warn(
+        output::warn_with_keys(
             self.command,
             &format!("{key}: warning: {}", describe(problem)),
         );
@@ -168,7 +169,7 @@ impl Problems {
                 0 => first.to_string(),
                 _ => format!("{first} and {}", counted(others, "other key")),
             };
-            output::warn(self.command, &format!("{keys}: {message}"));
+            output::warn_with_keys(self.command, &format!("{keys}: {message}"));
         }
 
         let verdict = match self.incomplete_keys {
@@ -181,6 +182,7 @@ impl Problems {
     }
 }
 
-fn describe(problem: &impl Diagnostic) -> String {
-    format!("{}; {}", problem.problem(), problem.remedy())
+/// The text is sanitized here, because it is printed next to a key.
+fn describe(problem: &impl Diagnostic) -> Line {
+    Line::new(format_args!("{}; {}", problem.problem(), problem.remedy()))
 }

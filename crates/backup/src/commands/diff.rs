@@ -173,7 +173,7 @@ impl Comparison {
         if keys.is_empty()
             && let Some(warning) = self.selection.mismatch_warning("at either revision")
         {
-            output::warn(COMMAND, &warning);
+            output::warn_with_keys(COMMAND, &warning);
         }
 
         let mut printer = Printer::new(self.format);

@@ -138,7 +138,7 @@ fn list_keys(args: &Args, key: &Escaped, reader: &KeyReader) -> Result<ExitCode,
     if keyspace.keys().next().is_none() {
         let relation = if is_prefix { "starts with" } else { "equals" };
         let revision = keyspace.point.revision;
-        output::warn(
+        output::warn_with_keys(
             COMMAND,
             &format!("no key {relation} \"{key}\" at revision {revision}"),
         );
@@ -185,7 +185,7 @@ fn print_value(
             let _ = write_value(&mut Stdout, value.value, io::stdout().is_terminal());
         }
         (Format::Text, None) => {
-            output::warn(
+            output::warn_with_keys(
                 COMMAND,
                 &not_found(&format!("key \"{key}\""), point, deletion.as_ref()),
             );

@@ -213,9 +213,11 @@ impl Request {
 
         // `exit::after_output` reports a failure.
         let _ = printer.finish(&summary);
-        let faults = summary.notes.iter().filter(|note| note.detail.is_fault());
-        for message in warning.iter().chain(faults.map(|note| &note.message)) {
-            output::warn(COMMAND, message);
+        if let Some(warning) = warning {
+            output::warn_with_keys(COMMAND, &warning);
+        }
+        for fault in summary.notes.iter().filter(|note| note.detail.is_fault()) {
+            output::warn(COMMAND, &fault.message);
         }
 
         Ok(if summary.intact {

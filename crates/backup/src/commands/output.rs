@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::ValueEnum;
 use druid_common::output;
-use druid_util::lines::Lines;
+use druid_util::lines::{Line, Lines};
 use serde::Serialize;
 
 use crate::meter::{Channel, Meter};
@@ -42,6 +42,11 @@ pub fn say(text: impl Into<Lines>) {
 /// Prints a warning for a command that succeeded.
 pub fn warn(command: &str, what: &str) {
     output::eprint_line(format_args!("druid {command}: {what}"));
+}
+
+/// Like [`warn`], for a message with etcd's keys. Any part that may have a real URL must be a [`Line`] already.
+pub(super) fn warn_with_keys(command: &str, what: &str) {
+    output::eprint(&Line::with_keys(format_args!("druid {command}: {what}")));
 }
 
 /// Prints an error and returns exit code 1.

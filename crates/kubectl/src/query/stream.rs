@@ -2,16 +2,15 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use druid_common::output::Stdout;
+use druid_common::output::{Stdout, eprint};
 use kube::api::AttachedProcess;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 use crate::connect::IDLE_TIMEOUT;
-use crate::logic::query::display::{Content, LineBuffer, with_plugin_remedies};
+use crate::logic::query::display::{Content, LineBuffer, relayed_message};
 use crate::logic::query::protocol::{Frame, Outcome, Request};
-use crate::output::eprint_line;
 
 #[derive(Debug, Error)]
 pub(super) enum StreamError {
@@ -112,10 +111,7 @@ impl Printer {
 
     fn print_stderr(&mut self, bytes: &[u8]) {
         for line in self.stderr.push(bytes) {
-            eprint_line(with_plugin_remedies(
-                &String::from_utf8_lossy(&line),
-                &self.etcd,
-            ));
+            eprint(&relayed_message(&line, &self.etcd));
         }
     }
 

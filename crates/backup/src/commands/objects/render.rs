@@ -8,6 +8,7 @@ use druid_objects::{
     Export, ExportNotes, ObjectKey, ObjectProblem, Shortfall, decode, metadata,
     remove_managed_fields,
 };
+use druid_util::lines::Line;
 use serde_json::Value;
 
 use super::print::{Columns, Layout, Printer};
@@ -189,7 +190,8 @@ impl Renderer<'_> {
             let exported = export.add(object, decoded)?;
             for warning in exported.warnings {
                 let key = Escaped(record.key.to_vec());
-                output::warn(COMMAND, &format!("warning: {key}: {warning}"));
+                let warning = Line::new(warning);
+                output::warn_with_keys(COMMAND, &format!("warning: {key}: {warning}"));
             }
             exported.manifest
         } else {

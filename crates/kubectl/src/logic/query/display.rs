@@ -1,7 +1,7 @@
 //! Prepares the output of a query for the user. The query itself writes to pipes, and does not know about the plugin.
 
 use druid_backup_core::changes::Escaped;
-use druid_util::lines::is_command;
+use druid_util::lines::{Line, is_command};
 
 use super::protocol::PIPED_CONFIG;
 
@@ -54,11 +54,16 @@ impl Content {
     }
 }
 
+/// Prepares a line of the query's stderr. The query has redacted its URLs, so whatever still looks like one is a key.
+pub(crate) fn relayed_message(line: &[u8], etcd: &str) -> Line {
+    Line::with_keys(with_plugin_remedies(&String::from_utf8_lossy(line), etcd))
+}
+
 /// Replaces the commands and flags that a message recommends with those of the plugin.
 ///
 /// The query runs the Etcd's image, which can be any released version and knows nothing of the plugin. Only this
 /// translation therefore works for every Etcd. It changes what is printed, and no decision reads its result.
-pub(crate) fn with_plugin_remedies(message: &str, etcd: &str) -> String {
+fn with_plugin_remedies(message: &str, etcd: &str) -> String {
     let mut message = message
         .replace(
             "`druid inspect`",
@@ -99,6 +104,12 @@ mod tests {
                 assert_eq!(content.for_terminal(lines), expected.as_bytes());
             }
         }
+    }
+
+    #[test]
+    fn relayed_message_keeps_a_key_and_cannot_control_a_terminal() {
+        let line = relayed_message(b"no key /grpc://host:9000/shop@v2\x1b[2J", "a/b");
+        assert_eq!(&*line, "no key /grpc://host:9000/shop@v2 [2J");
     }
 
     #[test]
