@@ -1,5 +1,8 @@
 //! Captures a watch on all keys into delta snapshots. Events are encoded and compressed as they arrive, so only one
 //! watch response is held in memory. The spool files are unnamed and disappear with the process.
+//!
+//! An event is dated when it is read. It is marked as late if it may have waited for that: because it precedes the watch, or
+//! because the watch was not read for longer than [`MAX_READ_DELAY`], whatever the cause.
 
 pub(super) mod history;
 mod leases;
@@ -94,7 +97,8 @@ impl Capture {
             event_sender,
             watch: None,
             paused: false,
-            held_since: None,
+            is_held: false,
+            last_read: Instant::now(),
             next: Revision::FIRST,
             split: None,
             before: None,
@@ -130,13 +134,20 @@ struct CaptureTask {
     event_sender: mpsc::Sender<(u64, CaptureEvent)>,
     watch: Option<Watch>,
     paused: bool,
-    held_since: Option<Instant>,
+    is_held: bool,
+    /// When the task last waited for a watch response.
+    last_read: Instant,
     /// The next expected revision.
     next: Revision,
     split: Option<Revision>,
     /// etcd's fingerprint of the revision that precedes the watch.
     before: Option<Fingerprint>,
     state: SpoolState,
+}
+
+enum Input {
+    Command(Command),
+    Response(Result<Vec<Change>, druid_etcd::Error>),
 }
 
 /// State that moves to a blocking thread for each append.
@@ -146,12 +157,14 @@ struct SpoolState {
     leases: Leases,
     /// The fingerprint of the last revision, from all of its events.
     last: Option<Fingerprint>,
-    /// etcd's revision when the watch was last opened or resumed.
+    /// The events up to this revision are late.
     backlog_end: i64,
 }
 
-/// A longer hold makes the timestamps of the waiting events unreliable.
-const SHORT_HOLD: Duration = Duration::from_secs(1);
+/// A longer interruption makes the timestamps of the waiting events unreliable.
+const MAX_READ_DELAY: Duration = Duration::from_secs(1);
+/// The end of a backlog for which etcd has reported no revision. Every event is late until etcd does.
+const UNKNOWN_BACKLOG_END: i64 = i64::MAX;
 const WATCH_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The wait for a watch response restarts after this time. Keep-alives detect a dead connection, and the snapshotter
 /// detects a stalled watch.
@@ -160,26 +173,35 @@ const WATCH_POLL_TIMEOUT: Duration = Duration::from_mins(1);
 impl CaptureTask {
     async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         loop {
-            let reads = !self.paused && self.held_since.is_none();
+            let reads = self.watch.is_some() && !self.paused && !self.is_held;
+            if reads && self.last_read.elapsed() > MAX_READ_DELAY {
+                self.note_backlog().await;
+            }
+
             let batch = async {
                 match self.watch.as_mut().filter(|_| reads) {
                     Some(watch) => watch.next(WATCH_POLL_TIMEOUT).await,
                     None => std::future::pending().await,
                 }
             };
-            let batch = tokio::select! {
+            let input = tokio::select! {
                 biased;
-                command = commands.recv() => {
-                    let Some(command) = command else { return };
-                    self.execute(command).await;
-                    continue;
-                }
-                batch = batch => batch,
+                command = commands.recv() => command.map(Input::Command),
+                batch = batch => Some(Input::Response(batch.map(|batch| batch.events))),
             };
-            match batch {
-                Ok(batch) => self.receive(batch.events).await,
-                Err(error) if matches!(error.kind, Kind::DeadlineExceeded(_)) => {}
-                Err(error) => self.ended(&error).await,
+            if reads {
+                self.last_read = Instant::now();
+            }
+
+            match input {
+                None => return,
+                Some(Input::Command(command)) => self.execute(command).await,
+                Some(Input::Response(Ok(events))) => self.receive(events).await,
+                Some(Input::Response(Err(error))) => {
+                    if !matches!(error.kind, Kind::DeadlineExceeded(_)) {
+                        self.ended(&error).await;
+                    }
+                }
             }
         }
     }
@@ -188,10 +210,7 @@ impl CaptureTask {
         match command {
             Command::Open(from, before) => self.open(from, before).await,
             Command::Pause => self.paused = true,
-            Command::Resume => {
-                self.paused = false;
-                self.note_backlog().await;
-            }
+            Command::Resume => self.paused = false,
             Command::End => {
                 if self.watch.take().is_some() {
                     self.send_event(CaptureEvent::Ended(WatchEnd::Stalled))
@@ -199,41 +218,34 @@ impl CaptureTask {
                 }
             }
             Command::Hold(held) => {
-                self.held_since = Some(Instant::now());
+                self.is_held = true;
                 // If the requester is gone, a release follows.
                 let _ = held.send(());
             }
             Command::SplitAfter(revision) => {
                 self.split = Some(revision);
-                self.release().await;
+                self.is_held = false;
                 self.split().await;
             }
-            Command::Release => self.release().await,
+            Command::Release => self.is_held = false,
             Command::Seal(start) => {
                 if self.state.spool.as_ref().map(|it| it.has.start) != start {
                     self.send_event(CaptureEvent::Sealed(None)).await;
                 } else if let Some(sealed) = self.seal().await {
                     self.send_event(CaptureEvent::Sealed(sealed)).await;
                 }
+                // The watch can outlive a failed query, which must not make all further deltas late.
+                if self.watch.is_some() && self.state.backlog_end == UNKNOWN_BACKLOG_END {
+                    self.note_backlog().await;
+                }
             }
         }
     }
 
-    async fn release(&mut self) {
-        if self
-            .held_since
-            .take()
-            .is_some_and(|it| it.elapsed() > SHORT_HOLD)
-        {
-            self.note_backlog().await;
-        }
-    }
-
-    /// If etcd does not respond, the watch fails too, and is opened again.
+    /// The watch still delivers the events that it has buffered after etcd has stopped, so a failed query marks them too.
     async fn note_backlog(&mut self) {
-        if let Ok(revision) = (self.etcd)().local_revision(WATCH_OPEN_TIMEOUT).await {
-            self.state.backlog_end = revision;
-        }
+        let revision = (self.etcd)().local_revision(WATCH_OPEN_TIMEOUT).await;
+        self.state.backlog_end = revision.unwrap_or(UNKNOWN_BACKLOG_END);
     }
 
     async fn open(&mut self, from: Revision, before: Option<Fingerprint>) {
@@ -254,6 +266,7 @@ impl CaptureTask {
             Ok(watch) => {
                 self.state.backlog_end = watch.opened_at;
                 self.watch = Some(watch);
+                self.last_read = Instant::now();
             }
             Err(error) => self.ended(&error).await,
         }

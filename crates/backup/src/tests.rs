@@ -4,6 +4,7 @@ mod bucket;
 mod collecting;
 mod corrupt_member;
 mod defragmentation;
+mod late_events;
 pub(crate) mod store;
 mod timelines;
 
