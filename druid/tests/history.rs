@@ -63,6 +63,10 @@ fn with_base() -> Workdir {
 
 /// Stores an uncompressed delta in which each revision writes a key with itself as the value. Returns its path.
 fn put_delta(workdir: &Workdir, first: i64, keys: &[&[u8]]) -> String {
+    put_marked_delta(workdir, first, keys, false)
+}
+
+fn put_marked_delta(workdir: &Workdir, first: i64, keys: &[&[u8]], is_late: bool) -> String {
     let (mut encoder, mut bytes) = (Encoder::new(), Vec::new());
     for (number, &key) in (first..).zip(keys) {
         let revision = Revision::new(number).unwrap();
@@ -81,7 +85,7 @@ fn put_delta(workdir: &Workdir, first: i64, keys: &[&[u8]]) -> String {
                     revision,
                     change,
                     time,
-                    is_late: false,
+                    is_late,
                 },
                 &mut bytes,
             )
@@ -190,6 +194,47 @@ fn escaped_keys_can_be_passed_back() {
         "other",
     ];
     assert_eq!(succeed(&mut druid(&flags)).stdout, b"other");
+}
+
+#[test]
+fn history_ends_with_the_end_of_the_backup() {
+    let workdir = with_base();
+    put_delta(&workdir, 102, &[b"a", b"b"]);
+
+    for flags in [&[][..], &["--prefix=/absent"], &["--to-revision=102"]] {
+        let text = stdout(&succeed(&mut on(&workdir, "history", flags)));
+        let last = text.lines().last().unwrap();
+        assert!(
+            last.starts_with("The backup ends at revision 103, taken at 2023-11-14T22:15:03Z ("),
+            "{text}"
+        );
+        assert_eq!(
+            report(&workdir, "history", flags, 0)["end"],
+            json!({ "revision": 103, "time": "2023-11-14T22:15:03Z" })
+        );
+    }
+
+    let file = workdir.text(&format!(
+        "store/v2/Full-00000000-00000101-{}.gz",
+        EPOCH + 101
+    ));
+    let text = stdout(&succeed(&mut druid(&["history", &file])));
+    assert!(text.contains("The backup ends at revision 101."), "{text}");
+}
+
+#[test]
+fn history_marks_the_changes_that_were_received_late() {
+    let workdir = with_base();
+    put_delta(&workdir, 102, &[b"a"]);
+    put_marked_delta(&workdir, 103, &[b"b", b"c"], true);
+
+    let history = report(&workdir, "history", &[], 0);
+    assert_eq!(
+        column(&history["changes"], "late"),
+        json!([false, true, true])
+    );
+    let text = stdout(&succeed(&mut on(&workdir, "history", &[])));
+    assert!(text.contains("revisions 103 to 104 late"), "{text}");
 }
 
 #[test]

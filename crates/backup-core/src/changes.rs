@@ -5,8 +5,10 @@
 
 mod ancestry;
 mod bursts;
+mod end;
 mod escape;
 mod filter;
+mod late;
 mod lifecycle;
 mod summary;
 #[cfg(test)]
@@ -15,8 +17,10 @@ mod walk;
 
 pub use ancestry::{Ancestry, Position};
 pub use bursts::{Burst, Bursts, DeletionStart};
+pub use end::BackupEnd;
 pub use escape::{Escaped, unescape};
 pub use filter::{Entry, Filter, Operation, Period, is_empty_period};
+pub use late::LateChanges;
 pub use lifecycle::{Lifecycle, Phase};
 pub use summary::{AssessedBurst, DescribedNote, Summary};
 pub use walk::{Note, Slice, Walk};

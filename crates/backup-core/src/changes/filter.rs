@@ -15,6 +15,9 @@ pub struct Entry {
     pub revision: Revision,
     /// When the sidecar received the first event of the revision. A full snapshot records no times.
     pub time: Option<Timestamp>,
+    /// Whether the change may be much older than `time`.
+    #[serde(rename = "late")]
+    pub is_late: bool,
     #[serde(rename = "type")]
     pub operation: Operation,
     pub key: Escaped,
@@ -93,6 +96,7 @@ impl Filter {
             timeline,
             revision,
             time: Some(time),
+            is_late: event.is_late,
             operation: match event.change {
                 Change::Put { .. } => Operation::Put,
                 Change::Delete => Operation::Delete,

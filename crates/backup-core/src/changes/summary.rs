@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::bursts::BURST_PAUSE;
-use super::{Burst, Bursts, Note, Operation, Period};
+use super::{BackupEnd, Burst, Bursts, Entry, LateChanges, Note, Operation, Period};
 use crate::listing::Listing;
 use crate::restorable::{ReadSoFar, restorable_ranges};
 use crate::timeline::TimelineId;
@@ -21,6 +21,11 @@ pub struct Summary {
     pub notes: Vec<DescribedNote>,
     /// Whether no note is a fault.
     pub intact: bool,
+    /// In JSON, each change has its own mark.
+    #[serde(skip)]
+    pub late: LateChanges,
+    /// `None` if every snapshot of the timeline is corrupt.
+    pub end: Option<BackupEnd>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -49,8 +54,9 @@ impl Summary {
         }
     }
 
-    pub fn count(&mut self, operation: Operation) {
-        match operation {
+    pub fn count(&mut self, entry: &Entry) {
+        self.late.push(entry);
+        match entry.operation {
             Operation::Put => self.puts += 1,
             Operation::Delete => self.deletions += 1,
         }

@@ -7,6 +7,7 @@ use super::*;
 use crate::delta::{Change, Event};
 use crate::listing::Listing;
 use crate::names::Prefix;
+use crate::restorable::ReadSoFar;
 use crate::timeline::{Author, Placement, Reason, TimelineId};
 
 fn revision(number: i64) -> Revision {
@@ -229,6 +230,55 @@ fn surge_above_steady_deletions_is_its_own_burst() {
         (surge.started.as_second(), surge.ended.as_second()),
         (300, 303)
     );
+}
+
+#[test]
+fn backup_ends_when_its_last_intact_revision_was_first_stored() {
+    let keys = [
+        "v2/Incr-00000002-00000005-500",
+        "v2/Full-00000000-00000005-800",
+        "v2/Incr-00000006-00000009-900",
+    ];
+    let listing = Listing::read(&Prefix::default(), keys.map(|key| (key, Some(1))));
+    let end = |number, second| {
+        Some(BackupEnd {
+            revision: revision(number),
+            time: Some(time(second)),
+        })
+    };
+
+    let mut known = ReadSoFar::default();
+    assert_eq!(BackupEnd::from_listing(&listing, &known), end(9, 900));
+
+    let last = listing.snapshots().last().unwrap();
+    known.damaged.insert(last.key.clone(), "cut".to_owned());
+    assert_eq!(BackupEnd::from_listing(&listing, &known), end(5, 500));
+}
+
+#[test]
+fn note_names_the_latest_ranges_of_late_changes() {
+    let note = |late: &[i64]| {
+        let events: Vec<_> = (2..20).map(|number| (number, 0, "key")).collect();
+        let mut changes = LateChanges::default();
+        for mut entry in deletions(Filter::new(Period::default()), &events) {
+            entry.is_late = late.contains(&entry.revision.get());
+            changes.push(&entry);
+        }
+        changes.note()
+    };
+
+    assert_eq!(note(&[]), None);
+    for (late, expected) in [
+        (&[3][..], "revision 3 late"),
+        (&[3, 5, 6, 7], "revisions 3, 5 to 7 late"),
+        (
+            &[2, 4, 6, 8, 10, 12],
+            "revisions 4, 6, 8, 10, 12 and some earlier ones late",
+        ),
+    ] {
+        let note = note(late).unwrap();
+        assert!(note.contains(expected), "{note}");
+    }
 }
 
 #[test]

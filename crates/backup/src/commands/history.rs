@@ -38,9 +38,9 @@ const COMMAND: &str = "history";
 
 /// List the key changes in a backup store, to find the revision to restore to.
 ///
-/// Prints the revision, time, type and key of each change, oldest first, and then summarizes bursts of deletions. A
-/// delta snapshot is verified before its changes are printed. No etcd is required, and values are never printed. A
-/// snapshot file has the revisions that etcd had not compacted, without times.
+/// Prints the revision, time, type and key of each change, oldest first. It then summarizes bursts of deletions, and
+/// reports where the backup ends. A delta snapshot is verified before its changes are printed. No etcd is required, and
+/// values are never printed. A snapshot file has the revisions that etcd had not compacted, without times.
 ///
 /// The history of a timeline includes its ancestors up to each fork. In keys, control characters and invalid UTF-8 are
 /// written as `\xNN`, and a backslash is doubled.
@@ -207,7 +207,7 @@ impl Request {
             )),
             _ if is_empty => self
                 .selection
-                .mismatch_warning("among the changes of this period"),
+                .mismatch_warning("among the backed-up changes of this period"),
             _ => None,
         };
 

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::io::{self, Write};
 
-use druid_backup_core::changes::{Entry, Escaped, Note, Operation, Summary};
+use druid_backup_core::changes::{BackupEnd, Entry, Escaped, Note, Operation, Summary};
 use druid_backup_core::point::Target;
 use druid_backup_core::timeline::TimelineId;
 use druid_etcd_format::Revision;
@@ -39,6 +39,10 @@ pub(super) fn scan(
         .map_err(|error| reader.explain(error))?;
 
     let mut summary = visited.visitor.summary;
+    summary.end = Some(BackupEnd {
+        revision: visited.replayed.point.revision,
+        time: None,
+    });
     if visited.compacted > request.period.from_revision.unwrap_or(Revision::FIRST) {
         summary.add_notes([Note::Compacted {
             revision: visited.compacted,
@@ -65,14 +69,16 @@ impl RowVisitor for Lister<'_> {
         } else {
             Operation::Put
         };
-        self.summary.count(operation);
-        (self.print)(&Entry {
+        let entry = Entry {
             timeline: self.summary.timeline,
             revision: row.main(),
             time: None,
+            is_late: false,
             operation,
             key: Escaped(record.key.to_vec()),
-        });
+        };
+        self.summary.count(&entry);
+        (self.print)(&entry);
         Ok(())
     }
 }

@@ -3,10 +3,11 @@
 
 use std::io::{self, Write};
 
-use druid_backup_core::changes::{AssessedBurst, Entry, Operation, Summary};
-use druid_common::output;
+use druid_backup_core::changes::{AssessedBurst, BackupEnd, Entry, Operation, Summary};
+use druid_common::{clock, output};
 use druid_util::lines::{Line, Lines};
 use druid_util::units;
+use jiff::SignedDuration;
 
 use crate::commands::output::Format;
 
@@ -87,6 +88,10 @@ fn render_text(summary: &Summary) -> Lines {
     for note in summary.notes.iter().filter(|it| !it.detail.is_fault()) {
         text.add(format_args!("note: {}", note.message));
     }
+    // A mark in the table would break the scripts that read its columns.
+    if let Some(note) = summary.late.note() {
+        text.add(format_args!("note: {note}"));
+    }
     if summary.omitted_bursts > 0 {
         let omitted = units::counted(summary.omitted_bursts, "smaller burst");
         text.add(format_args!(
@@ -96,7 +101,26 @@ fn render_text(summary: &Summary) -> Lines {
     for burst in &summary.bursts {
         add_burst(&mut text, burst);
     }
+    if let Some(end) = summary.end {
+        if !summary.bursts.is_empty() {
+            text.add("");
+        }
+        text.add(describe_end(end));
+    }
     text
+}
+
+fn describe_end(end: BackupEnd) -> String {
+    let taken = end.time.map_or_default(|time| {
+        // The clock of the snapshot's writer can be ahead of this one.
+        let seconds = clock::now().duration_since(time).as_secs().max(0);
+        let age = SignedDuration::from_secs(seconds);
+        format!(", taken at {time:.0} ({age:#} ago)")
+    });
+    format!(
+        "The backup ends at revision {}{taken}. Later changes are not listed.",
+        end.revision
+    )
 }
 
 fn add_burst(text: &mut Lines, assessed: &AssessedBurst) {

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use druid_backup_core::changes::{
-    Bursts, DeletionStart, Entry, Filter, Note, Slice, Summary, Walk,
+    BackupEnd, Bursts, DeletionStart, Entry, Filter, Note, Slice, Summary, Walk,
 };
 use druid_backup_core::delta::Event;
 use druid_backup_core::inventory::disagreements;
@@ -62,7 +62,7 @@ pub(super) fn scan(
 
         let read = read_verified(source, &slice, &mut matcher, |change| {
             bursts.push(&change.entry, change.deletion_start);
-            summary.count(change.entry.operation);
+            summary.count(&change.entry);
             printer.entry(&change.entry)
         });
         match read.and_then(|()| Ok(printer.flush()?)) {
@@ -80,6 +80,7 @@ pub(super) fn scan(
 
     summary.add_notes(walk.finish());
     summary.add_bursts(bursts, listing, &known, period);
+    summary.end = BackupEnd::from_listing(listing, &known);
     Ok(summary)
 }
 
