@@ -12,6 +12,7 @@ use std::io;
 use std::process::ExitCode;
 
 use druid_api::Etcd;
+use druid_backup_core::changes::BackupEnd;
 use druid_operator_core::render::{BackupAccess, QUERY_PROVIDER_CONFIG, QueryPodOptions};
 use druid_operator_core::status::Lookup;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -24,14 +25,21 @@ use self::stream::Printer;
 use crate::args::query::{NamespaceFlag, QueryArgs};
 use crate::connect::Cluster;
 use crate::error::KubectlError;
+use crate::logic::EtcdObject;
+use crate::logic::query::lag::{ClusterRevision, Lag};
 use crate::logic::query::pod::{fallback_resources, local_store_node, resources};
 use crate::logic::query::problem::QueryProblem;
 use crate::logic::query::protocol::{PIPED_CONFIG, ProviderConfig, Request};
 use crate::output::{INTERRUPTED, eprint_line};
+use crate::sidecar::MemberAnswers;
+
+/// The exit code of a query that has no result.
+const FAILED: u8 = 1;
 
 pub(super) async fn run(cluster: &Cluster, args: &QueryArgs) -> Result<ExitCode, KubectlError> {
     let request = Request {
         provider_config: provider_config(args)?,
+        wants_backup_end: args.reports_lag,
     };
 
     let (cluster, etcd) = find_etcd(cluster, args).await?;
@@ -58,14 +66,53 @@ pub(super) async fn run(cluster: &Cluster, args: &QueryArgs) -> Result<ExitCode,
     ));
 
     let command = agent::run_command(query_arguments(&access, args, &request));
-    let printer = Printer::new(name, args.content);
+    let query = async {
+        let mut printer = Printer::new(name.clone(), args.content);
+        let (code, members) = tokio::try_join!(pod.run(command, &request, &mut printer), async {
+            Ok(query_members(&cluster, &etcd, args).await)
+        })?;
+        if code != FAILED {
+            report_lag(&name, printer.backup_end, &members);
+        }
+        Ok::<_, KubectlError>(code)
+    };
     let result = tokio::select! {
-        result = Box::pin(pod.run(command, &request, printer)) => result,
+        result = Box::pin(query) => result,
         () = interrupted => Ok(INTERRUPTED),
     };
 
     pod.delete().await;
     result.map(ExitCode::from)
+}
+
+/// Queries no member unless the command reports the lag of the backup.
+async fn query_members(cluster: &Cluster, etcd: &Etcd, args: &QueryArgs) -> MemberAnswers {
+    if !args.reports_lag {
+        return MemberAnswers::default();
+    }
+    let etcd = EtcdObject {
+        namespace: cluster.namespace.clone(),
+        name: etcd.name_any(),
+        created: None,
+        etcd: Ok(Box::new(etcd.clone())),
+    };
+    cluster.members(&etcd).await
+}
+
+/// Prints to stderr, so that stdout has exactly the output of the query.
+fn report_lag(etcd: &str, backup_end: Option<BackupEnd>, members: &MemberAnswers) {
+    // A hibernated Etcd has no member to query either.
+    let was_queried = members.live.is_some() || !members.unasked.is_empty();
+    if !was_queried {
+        return;
+    }
+
+    let backup = backup_end.map(|end| end.revision.get());
+    let cluster = members
+        .live
+        .as_ref()
+        .and_then(ClusterRevision::from_members);
+    eprint_line(Lag::between(backup, cluster).message(etcd));
 }
 
 fn provider_config(args: &QueryArgs) -> Result<Option<ProviderConfig>, KubectlError> {

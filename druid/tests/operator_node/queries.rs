@@ -33,6 +33,16 @@ fn assert_fails(shell: &Shell, query: &str, code: u8, message: &str) {
     assert!(stderr.ends_with(&format!("exit {code}\n")), "{stderr}");
 }
 
+/// The test's writer and the periodic delta snapshots decide whether the cluster is ahead.
+fn assert_history_is_compared_with_the_cluster(shell: &Shell) {
+    let output = shell.output("kubectl druid history main --prefix binary 2>&1");
+    let (_, end) = output.split_once("The backup ends at revision").unwrap();
+    assert!(
+        end.contains("The cluster is not ahead") || end.contains(" ahead, at revision "),
+        "{output}"
+    );
+}
+
 /// Queries the Etcd `main` of another test, so that CI needs no Etcd for it.
 pub(super) fn assert_backups_can_be_queried(ns: &Namespace, shell: &Shell) {
     // The value spans several frames, and has no final line break.
@@ -44,6 +54,7 @@ pub(super) fn assert_backups_can_be_queried(ns: &Namespace, shell: &Shell) {
     std::thread::scope(|scope| {
         scope.spawn(|| shell.run(compare, 0));
         scope.spawn(|| assert_fails(shell, "get main absent", 3, "`kubectl druid history "));
+        scope.spawn(|| assert_history_is_compared_with_the_cluster(shell));
     });
     assert_fails(shell, "objects other -n shoot", 1, "as shoot/other");
     assert!(query_pods(ns).is_empty());

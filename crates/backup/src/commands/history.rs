@@ -8,9 +8,8 @@ use std::io::{self, BufWriter};
 use std::num::NonZeroU64;
 use std::process::ExitCode;
 
-use druid_backup_core::changes::Period;
-use druid_backup_core::changes::is_empty_period;
-use druid_backup_core::listing::Refusal;
+use druid_backup_core::changes::{Period, Summary, is_empty_period};
+use druid_backup_core::listing::{Listing, Refusal};
 use druid_backup_core::point::Target;
 use druid_backup_core::timeline::TimelineSelector;
 use druid_common::clock;
@@ -35,6 +34,10 @@ use crate::restore::read::ReadError;
 use crate::restore::survey::SurveyError;
 
 const COMMAND: &str = "history";
+
+/// Names a file that receives the end of the backup as JSON. Only the plugin's query pod sets this variable, so that the
+/// plugin needs to parse no output.
+pub const END_FILE_VARIABLE: &str = "DRUID_HISTORY_END_FILE";
 
 /// List the key changes in a backup store, to find the revision to restore to.
 ///
@@ -213,6 +216,7 @@ impl Request {
 
         // `exit::after_output` reports a failure.
         let _ = printer.finish(&summary);
+        export_end(source.listing, &summary);
         if let Some(warning) = warning {
             output::warn_with_keys(COMMAND, &warning);
         }
@@ -240,5 +244,16 @@ impl Request {
             .map_err(|error| reader.explain(error))?;
 
         objects.resolve(&[&latest], &self.keys)
+    }
+}
+
+/// Only the end of the current timeline can be compared with the cluster's revision.
+fn export_end(listing: &Listing, summary: &Summary) {
+    if let Some(path) = std::env::var_os(END_FILE_VARIABLE)
+        && let Some(end) = summary.end
+        && summary.timeline == listing.timelines().current().id
+    {
+        // Without the file, the plugin reports only the cluster's revision.
+        let _ = std::fs::write(path, druid_common::output::json_line(&end));
     }
 }

@@ -79,6 +79,8 @@ pub(crate) struct QueryArgs {
     pub(crate) provider_file: Option<PathBuf>,
     pub(crate) provider_secret: Option<SecretKey>,
     pub(crate) content: Content,
+    /// Whether the plugin adds how far the cluster is ahead of the backup.
+    pub(crate) reports_lag: bool,
 }
 
 /// The meaning of `-n`.
@@ -214,6 +216,7 @@ impl Definition {
             } else {
                 Content::Text
             },
+            reports_lag: self.name == "history",
         })
     }
 }

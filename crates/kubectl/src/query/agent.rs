@@ -9,6 +9,8 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
 
+use druid_backup::commands::history::END_FILE_VARIABLE;
+use druid_backup_core::changes::BackupEnd;
 use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Stdout,
 };
@@ -47,6 +49,15 @@ pub(crate) async fn run(command: &AgentCommand) -> ExitCode {
 
 fn socket_path() -> PathBuf {
     std::env::temp_dir().join("query.sock")
+}
+
+fn backup_end_path() -> PathBuf {
+    std::env::temp_dir().join("backup-end.json")
+}
+
+/// Returns `None` if the query has not reported where the backup ends.
+fn read_backup_end() -> Option<BackupEnd> {
+    serde_json::from_slice(&std::fs::read(backup_end_path()).ok()?).ok()
 }
 
 async fn wait_for_query() -> io::Result<()> {
@@ -109,6 +120,7 @@ async fn run_query(arguments: &[String], request: Request, sender: &Sender) -> i
 
     let mut query = Command::new(std::env::current_exe()?)
         .args(arguments)
+        .env(END_FILE_VARIABLE, backup_end_path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -124,6 +136,12 @@ async fn run_query(arguments: &[String], request: Request, sender: &Sender) -> i
     )?;
 
     let status = query.wait().await?;
+    if request.wants_backup_end
+        && let Some(end) = read_backup_end()
+    {
+        sender.send(Frame::BackupEnd(end)).await?;
+    }
+
     Ok(match status.code() {
         Some(code) => Outcome::Exited(u8::try_from(code).unwrap_or(u8::MAX)),
         None => Outcome::Killed {

@@ -64,7 +64,7 @@ impl<'a> QueryPod<'a> {
         &self,
         command: Vec<String>,
         request: &Request,
-        printer: Printer,
+        printer: &mut Printer,
     ) -> Result<u8, KubectlError> {
         let pod = self.await_start().await?;
         match self.exec(command, request, printer).await {
@@ -147,7 +147,7 @@ impl<'a> QueryPod<'a> {
         &self,
         command: Vec<String>,
         request: &Request,
-        printer: Printer,
+        printer: &mut Printer,
     ) -> Result<Outcome, KubectlError> {
         // The usual client's read timeout could expire while a pager holds up the output.
         let api = Api::<Pod>::namespaced(self.cluster.direct().await?, &self.cluster.namespace);

@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
+use druid_backup_core::changes::BackupEnd;
 use druid_common::output::{Stdout, eprint};
 use kube::api::AttachedProcess;
 use thiserror::Error;
@@ -29,7 +30,7 @@ pub(super) enum StreamError {
 pub(super) async fn exchange(
     mut agent: AttachedProcess,
     request: &Request,
-    printer: Printer,
+    printer: &mut Printer,
 ) -> Result<Outcome, StreamError> {
     let mut stdin = agent.stdin().ok_or(StreamError::Closed)?;
     let frames = agent.stdout().ok_or(StreamError::Closed)?;
@@ -56,7 +57,7 @@ pub(super) async fn exchange(
 
 async fn receive(
     mut frames: impl AsyncRead + Unpin,
-    mut printer: Printer,
+    printer: &mut Printer,
 ) -> Result<Outcome, StreamError> {
     loop {
         let frame = timeout(IDLE_TIMEOUT, read_frame(&mut frames)).await;
@@ -69,6 +70,7 @@ async fn receive(
             }
             Frame::Stderr(bytes) => printer.print_stderr(&bytes),
             Frame::Heartbeat => {}
+            Frame::BackupEnd(end) => printer.backup_end = Some(end),
             Frame::End(outcome) => {
                 printer.finish().await;
                 return Ok(outcome);
@@ -90,6 +92,7 @@ pub(super) struct Printer {
     content: Content,
     stdout: LineBuffer,
     stderr: LineBuffer,
+    pub(super) backup_end: Option<BackupEnd>,
 }
 
 impl Printer {
@@ -99,6 +102,7 @@ impl Printer {
             content,
             stdout: LineBuffer::default(),
             stderr: LineBuffer::default(),
+            backup_end: None,
         }
     }
 
@@ -115,9 +119,10 @@ impl Printer {
         }
     }
 
-    async fn finish(self) {
+    async fn finish(&mut self) {
+        let last_line = std::mem::take(&mut self.stdout).finish();
         // `exit::after_output` reports a failure.
-        let _ = write_stdout(self.content.for_terminal(self.stdout.finish())).await;
+        let _ = write_stdout(self.content.for_terminal(last_line)).await;
     }
 }
 
@@ -137,10 +142,13 @@ mod tests {
         let printer = || Printer::new("a/b".to_owned(), Content::Text);
 
         for end in 0..stream.len() {
-            assert!(receive(&stream[..end], printer()).await.is_err(), "{end}");
+            assert!(
+                receive(&stream[..end], &mut printer()).await.is_err(),
+                "{end}"
+            );
         }
         assert_eq!(
-            receive(&stream[..], printer()).await.unwrap(),
+            receive(&stream[..], &mut printer()).await.unwrap(),
             Outcome::Exited(0)
         );
     }

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use druid_backup_core::changes::BackupEnd;
 use serde::{Deserialize, Serialize};
 
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
@@ -18,6 +19,9 @@ pub(crate) const PIPED_CONFIG: &str = "/dev/stdin";
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Request {
     pub(crate) provider_config: Option<ProviderConfig>,
+    /// Requests [`Frame::BackupEnd`]. An older plugin cannot read that frame, and an older agent ignores this field.
+    #[serde(default)]
+    pub(crate) wants_backup_end: bool,
 }
 
 /// The source of `--encryption-provider-config`.
@@ -47,6 +51,8 @@ pub(crate) enum Frame {
     Stderr(Vec<u8>),
     /// Distinguishes a silent query from a dead connection.
     Heartbeat,
+    /// Where the backup ended when the query listed the store.
+    BackupEnd(BackupEnd),
     End(Outcome),
 }
 
@@ -59,6 +65,7 @@ impl Frame {
             Self::Stdout(bytes) => (b'o', bytes),
             Self::Stderr(bytes) => (b'e', bytes),
             Self::Heartbeat => (b'h', Vec::new()),
+            Self::BackupEnd(end) => (b'b', serde_json::to_vec(&end).ok()?),
             Self::End(outcome) => (b'x', serde_json::to_vec(&outcome).ok()?),
         };
         let length = u16::try_from(payload.len()).ok()?;
@@ -70,6 +77,7 @@ impl Frame {
             b'o' => Some(Self::Stdout(payload)),
             b'e' => Some(Self::Stderr(payload)),
             b'h' => Some(Self::Heartbeat),
+            b'b' => serde_json::from_slice(&payload).ok().map(Self::BackupEnd),
             b'x' => serde_json::from_slice(&payload).ok().map(Self::End),
             _ => None,
         }
