@@ -825,6 +825,30 @@ async fn maintenance_tasks_are_accepted_and_listed() {
     assert_eq!(rows.as_array().unwrap().len(), asked.len(), "{rows:#}");
 }
 
+#[tokio::test]
+async fn query_asks_for_the_namespace_if_that_of_the_objects_has_such_an_etcd_too() {
+    let cluster = Cluster::shared();
+    let client = client(&cluster).await;
+    define(&client).await;
+    cluster.kubectl(&["create", "namespace", "namesake"]);
+    for namespace in ["default", "namesake"] {
+        create(&client, namespace, &etcd("twin")).await;
+    }
+
+    // These Etcds have no StatefulSet, so that error shows which one was selected.
+    for (namespace, name, expected) in [
+        ("namesake", "twin", "as namesake/twin or default/twin"),
+        ("namesake", "default/twin", "default/twin has no"),
+        ("namesake", "namesake/twin", "namesake/twin has no"),
+        ("default", "twin", "default/twin has no"),
+        ("shop", "twin", "default/twin has no"),
+    ] {
+        let error = fails(druid(&cluster, namespace, &["history", name]));
+        assert!(error.contains(expected), "-n {namespace} {name}: {error}");
+    }
+    cluster.kubectl(&["delete", "etcd", "twin", "-n", "default"]);
+}
+
 /// Expects the exit code and returns stdout.
 fn ends(mut command: Command, code: i32) -> String {
     let output = command.output().unwrap();

@@ -60,6 +60,7 @@ pub use resources::{
 pub use snapshot::{SnapshotKind, snapshot_task};
 pub use stop::{Remedy, Stop, StopTimer};
 pub use stored_state::StoredStates;
+pub(crate) use target::namesake;
 pub use target::{
     Consent, Key, Name, NoName, NotChosen, Scope, TargetArgs, Targets, Unanswered, consent,
     ignores_namespace_flag, is_yes,

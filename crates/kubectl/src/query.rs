@@ -25,11 +25,11 @@ use self::stream::Printer;
 use crate::args::query::{NamespaceFlag, QueryArgs};
 use crate::connect::Cluster;
 use crate::error::KubectlError;
-use crate::logic::EtcdObject;
 use crate::logic::query::lag::{ClusterRevision, Lag};
 use crate::logic::query::pod::{fallback_resources, local_store_node, resources};
 use crate::logic::query::problem::QueryProblem;
 use crate::logic::query::protocol::{PIPED_CONFIG, ProviderConfig, Request};
+use crate::logic::{EtcdObject, Name, namesake};
 use crate::output::{INTERRUPTED, eprint_line};
 use crate::sidecar::MemberAnswers;
 
@@ -144,7 +144,12 @@ async fn find_etcd(
     let is_qualified = args.pod.etcd.namespace.is_some();
     let (cluster, name) = cluster.at_context_namespace().for_etcd(&args.pod.etcd);
     let cause = match cluster.readable(&name).await {
-        Ok(etcd) => return Ok((cluster, etcd)),
+        Ok(etcd) => {
+            if let Some(object_namespace) = object_namespace {
+                require_unambiguous(&cluster, &args.pod.etcd, object_namespace).await?;
+            }
+            return Ok((cluster, etcd));
+        }
         Err(KubectlError::NoEtcd { .. }) => "it does not exist".to_owned(),
         // A user whose Role is in the Etcd's namespace gets this response in every other namespace.
         Err(KubectlError::Forbidden { message, .. }) if !is_qualified => message,
@@ -160,6 +165,29 @@ async fn find_etcd(
             object_namespace.clone()
         },
     }))
+}
+
+/// Fails if the namespace of `-n` has another Etcd with the same name.
+async fn require_unambiguous(
+    cluster: &Cluster,
+    etcd: &Name,
+    object_namespace: &str,
+) -> Result<(), KubectlError> {
+    let Some(other) = namesake(etcd, &cluster.namespace, object_namespace) else {
+        return Ok(());
+    };
+
+    let (other_cluster, name) = cluster.for_etcd(&other);
+    match other_cluster.etcd(&name).await {
+        Ok(_) => Err(KubectlError::from(QueryProblem::AmbiguousEtcd {
+            namespace: cluster.namespace.clone(),
+            name,
+            object_namespace: other_cluster.namespace,
+        })),
+        // No other command can act on an Etcd that the user may not read.
+        Err(KubectlError::NoEtcd { .. } | KubectlError::Forbidden { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 async fn member_template(

@@ -46,6 +46,19 @@ pub fn ignores_namespace_flag(namespace: &str, etcds: &[Name]) -> bool {
     !etcds.is_empty() && etcds.iter().all(is_elsewhere)
 }
 
+/// Returns the other Etcd that the user of a backup query may mean. There `-n` selects objects, but in every other command
+/// it selects the Etcd, so the same arguments would read one cluster's backups and restore another cluster.
+pub(crate) fn namesake(
+    etcd: &Name,
+    context_namespace: &str,
+    object_namespace: &str,
+) -> Option<Name> {
+    if etcd.namespace.is_some() || object_namespace == context_namespace {
+        return None;
+    }
+    format!("{object_namespace}/{}", etcd.name).parse().ok()
+}
+
 /// The namespace and name of an Etcd.
 pub type Key = (String, String);
 

@@ -18,6 +18,13 @@ pub enum QueryProblem {
         /// The value of `-n`, if the Etcd was specified without a namespace.
         object_namespace: Option<String>,
     },
+    /// Both the context's namespace and the namespace of `-n`, which selects objects, have an Etcd with the name.
+    #[error("the namespaces {namespace} and {object_namespace} both have an Etcd {name}")]
+    AmbiguousEtcd {
+        namespace: String,
+        name: String,
+        object_namespace: String,
+    },
     /// The operator has not created the StatefulSet, from which the query pod gets its settings.
     #[error("Etcd {etcd} has no StatefulSet")]
     NoStatefulSet { etcd: String },
@@ -59,6 +66,7 @@ impl Diagnostic for QueryProblem {
     fn code(&self) -> &'static str {
         match self {
             Self::EtcdNotFound { .. } => "EtcdNotFound",
+            Self::AmbiguousEtcd { .. } => "AmbiguousEtcd",
             Self::NoStatefulSet { .. } => "NoStatefulSet",
             Self::NoBackupStore { .. } => "NoBackupStore",
             Self::Forbidden { .. } => "QueryForbidden",
@@ -81,6 +89,10 @@ impl Diagnostic for QueryProblem {
             Self::EtcdNotFound { name, .. } => {
                 format!("specify the Etcd as NAMESPACE/{name}; `kubectl druid list -A` lists all Etcds. {DELETED_ETCD_HINT}")
             }
+            Self::AmbiguousEtcd { namespace, name, object_namespace } => format!(
+                "specify the Etcd as {object_namespace}/{name} or {namespace}/{name}; in this command, -n selects the \
+                 objects in the backup"
+            ),
             Self::NoStatefulSet { etcd } => format!("run `kubectl druid doctor {etcd}`"),
             Self::NoBackupStore { .. } => {
                 "set spec.backup.store, or run druid on a snapshot file (see docs/guides/query-backups.md)".to_owned()
