@@ -761,10 +761,10 @@ pub(super) struct DefragArgs {
     pub(super) common: MaintenanceArgs,
 }
 
-/// Compact the key history of a cluster, up to the last revision that is backed up.
+/// Compact the key history of a cluster, after a delta snapshot has backed it up.
 ///
-/// Creates an `EtcdOpsTask`. Later revisions are kept for the next delta snapshot, unless the backup store fails during
-/// a NOSPACE alarm.
+/// Creates an `EtcdOpsTask`. If the snapshot fails, the revisions that are not backed up are kept, except during a
+/// NOSPACE alarm.
 /// Clients that watch from a compacted revision must list again.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\

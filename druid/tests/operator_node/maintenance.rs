@@ -107,8 +107,22 @@ fn defragmentation_under_load_reclaims_space_with_one_election() {
     assert!(!events.is_null());
     writer.finish();
     ns.await_ready("main");
+    assert_compaction_reaches_the_latest_write(&ns);
     let revision = is_healthy(&ns);
     is_restorable(&ns, revision);
+}
+
+/// The write is too recent for a periodic delta snapshot, so the task has to take its own.
+fn assert_compaction_reaches_the_latest_write(ns: &Namespace) {
+    let address = Address::plain(ns.client("main"));
+    let written = eventually("the key is written", || {
+        etcd::block(async { etcd::put(&address.channel(), "latest", "1").await.ok() })
+    });
+
+    let compaction = json!({ "onDemandMaintenance": { "etcdCompaction": true } });
+    create(ns, "latest", &compaction);
+    let status = await_success(ns, "latest");
+    assert_eq!(status["result"]["compactedRevision"], written, "{status:#}");
 }
 
 #[test]

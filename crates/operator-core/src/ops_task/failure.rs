@@ -106,7 +106,7 @@ pub enum TaskFailure {
     NothingCovered,
     #[error(
         "cannot compact to revision {wanted}: the backups end at revision {covered}, and the next delta snapshot \
-         needs the later revisions; take a delta snapshot first, or choose a lower compactionRevision"
+         needs the later revisions; check the condition BackupReady, or choose a lower compactionRevision"
     )]
     Uncovered {
         wanted: i64,

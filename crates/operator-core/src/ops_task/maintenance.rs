@@ -126,8 +126,29 @@ impl Maintenance {
         })
     }
 
-    /// Returns the revision that the backups should reach before the compaction. If space is short, the history since
-    /// the last snapshot may be what fills the database.
+    /// Returns whether a delta snapshot would let the compaction reach its target. The writes that the user wants to
+    /// reclaim are usually the most recent ones.
+    pub fn needs_delta(&self, cluster: &ClusterState, listed: &[Covered]) -> bool {
+        let target = match self.compact {
+            Some(CompactionTarget::Covered) => cluster.revision(),
+            Some(CompactionTarget::Revision(revision)) => revision,
+            Some(CompactionTarget::Age(_)) | None => return false,
+        };
+        listed.iter().all(|snapshot| snapshot.revision < target)
+    }
+
+    /// Explains why the compaction has stopped short of the cluster's revision from `before` the snapshots.
+    pub fn shortfall(&self, before: &ClusterState, backups: &Backups) -> Option<String> {
+        let Backups::Covering(listed) = backups else {
+            return None;
+        };
+        self.needs_delta(before, listed).then(|| {
+            "later revisions were kept, because no snapshot has backed them up; check the condition BackupReady".to_owned()
+        })
+    }
+
+    /// Returns the revision that the backups should reach even if that takes a full snapshot. If space is short, the
+    /// history since the last snapshot may be what fills the database.
     pub fn revision_to_back_up(&self, cluster: &ClusterState) -> Option<i64> {
         let is_short = cluster.has_alarm(AlarmKind::NoSpace) || !has_quota_headroom(cluster);
         (is_short && self.compact == Some(CompactionTarget::Covered)).then(|| cluster.revision())

@@ -68,10 +68,13 @@ pub(super) async fn attempt(
 ) -> Result<TaskOutput, TaskFailure> {
     let compacts = wanted.compact.is_some() && task.attempt.result.compacted_revision.is_none();
     let mut cluster = task.cluster();
-    let backups = if task.attempt.store && compacts {
-        Box::pin(backups(task, wanted, &mut cluster)).await?
+    let (backups, shortfall) = if task.attempt.store && compacts {
+        let (_, before) = Box::pin(cluster.ask()).await?;
+        let backups = Box::pin(backups(task, wanted, &mut cluster, &before)).await?;
+        let shortfall = wanted.shortfall(&before, &backups);
+        (backups, shortfall)
     } else {
-        Backups::None
+        (Backups::None, None)
     };
     let mut work = Work {
         cluster,
@@ -84,26 +87,33 @@ pub(super) async fn attempt(
         postponed: None,
         reporter: |progress| task.reporter.progress(progress),
     };
-    run(&mut work).await
+    let mut output = run(&mut work).await?;
+    if let TaskOutput::Done(summary, _) = &mut output
+        && let Some(shortfall) = shortfall
+    {
+        *summary = format!("{summary}; {shortfall}");
+    }
+    Ok(output)
 }
 
-/// Lists the latest snapshots, after an attempt to back up the cluster if space is short. A delta snapshot usually
-/// suffices, but not if deltas are disabled, or the chain has a gap or is too long for the relay.
+/// Lists the latest snapshots, after an attempt to back up the cluster. A delta snapshot usually suffices, but not if deltas
+/// are disabled, or the chain has a gap or is too long for the relay. Only a shortage of space justifies a full snapshot.
 async fn backups(
     task: &TaskContext,
     wanted: &Maintenance,
     cluster: &mut Cluster,
+    before: &ClusterState,
 ) -> Result<Backups, TaskFailure> {
-    let (_, before) = cluster.ask().await?;
     let leader = task.leading_sidecar().await?;
-    let Some(revision) = wanted.revision_to_back_up(&before) else {
-        return list(&leader).await.map(Backups::Covering);
+    let Some(revision) = wanted.revision_to_back_up(before) else {
+        let mut listed = list(&leader).await?;
+        if wanted.needs_delta(before, &listed) {
+            listed = take_delta_and_list(task, &leader).await?;
+        }
+        return Ok(Backups::Covering(listed));
     };
-    task.report(
-        "Taking a snapshot before the compaction",
-        &task.attempt.result,
-    );
-    let mut listed = take_and_list(&leader, SnapshotRequest::Delta, DELTA_TIMEOUT).await;
+
+    let mut listed = take_delta_and_list(task, &leader).await;
     if listed.iter().flatten().all(|it| it.revision < revision) {
         let full = SnapshotRequest::Full { is_final: false };
         // A slow store gets time to save the history. One that cannot even be listed must not prolong the outage.
@@ -113,7 +123,18 @@ async fn backups(
         }
         listed = take_and_list(&leader, full, timeout).await;
     }
-    Backups::after_snapshots(listed, &before, &cluster.ask().await?.1)
+    Backups::after_snapshots(listed, before, &cluster.ask().await?.1)
+}
+
+async fn take_delta_and_list(
+    task: &TaskContext,
+    leader: &SidecarClient,
+) -> Result<Vec<Covered>, TaskFailure> {
+    task.report(
+        "Taking a snapshot before the compaction",
+        &task.attempt.result,
+    );
+    take_and_list(leader, SnapshotRequest::Delta, DELTA_TIMEOUT).await
 }
 
 /// A failed snapshot is no error, because compacting what is already backed up may free enough.

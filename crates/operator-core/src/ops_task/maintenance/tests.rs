@@ -233,7 +233,41 @@ fn mixed_versions_are_defragmented_only_to_end_nospace() {
 }
 
 #[test]
-fn backs_up_before_compacting_only_if_space_is_short() {
+fn takes_a_delta_snapshot_if_the_backups_end_before_the_target() {
+    let up_to = |revision| {
+        vec![Covered {
+            revision,
+            at: at(NOW),
+        }]
+    };
+    let age = CompactionTarget::Age(SignedDuration::from_mins(1));
+    for (compact, listed, expected) in [
+        (Some(CompactionTarget::Covered), up_to(99), true),
+        (Some(CompactionTarget::Covered), Vec::new(), true),
+        (Some(CompactionTarget::Covered), up_to(100), false),
+        (Some(CompactionTarget::Revision(90)), up_to(89), true),
+        (Some(CompactionTarget::Revision(90)), up_to(90), false),
+        (Some(age), up_to(80), false),
+        (None, up_to(80), false),
+    ] {
+        let wanted = Maintenance { compact, ..COMPACT };
+        assert_eq!(
+            wanted.needs_delta(&well_seen(), &listed),
+            expected,
+            "{compact:?} {listed:?}"
+        );
+    }
+}
+
+#[test]
+fn reports_history_that_was_kept_for_the_backups() {
+    let shortfall = COMPACT.shortfall(&well_seen(), &chain());
+    assert!(shortfall.unwrap().contains("later revisions were kept"));
+    assert_eq!(COMPACT.shortfall(&well_seen(), &Backups::Failing), None);
+}
+
+#[test]
+fn insists_on_a_snapshot_only_if_space_is_short() {
     assert_eq!(COMPACT.revision_to_back_up(&well_seen()), None);
     for short in [
         alarmed(AlarmKind::NoSpace, |_| {}),
