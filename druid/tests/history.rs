@@ -235,6 +235,15 @@ fn history_marks_the_changes_that_were_received_late() {
     );
     let text = stdout(&succeed(&mut on(&workdir, "history", &[])));
     assert!(text.contains("revisions 103 to 104 late"), "{text}");
+
+    // `get` reports the same point as a restore.
+    for (revision, expected) in [("102", json!([null, true])), ("104", json!([true, null]))] {
+        let point = report(&workdir, "get", &["a", "--to-revision", revision], 0);
+        assert_eq!(
+            json!([point["beforeIsLate"], point["afterIsLate"]]),
+            expected
+        );
+    }
 }
 
 #[test]

@@ -41,6 +41,22 @@ pub struct Event<'a> {
     pub is_late: bool,
 }
 
+/// The time of an [`Event`], with its mark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Received {
+    pub time: Timestamp,
+    pub is_late: bool,
+}
+
+impl Event<'_> {
+    pub fn received(&self) -> Received {
+        Received {
+            time: self.time,
+            is_late: self.is_late,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change<'a> {
     Put {

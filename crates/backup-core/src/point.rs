@@ -20,6 +20,7 @@ use druid_etcd_format::Revision;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::delta::Received;
 use super::timeline::TimelineId;
 pub use cut::Cut;
 pub use ranges::Range;
@@ -61,4 +62,29 @@ pub struct Point {
     pub before: Option<Timestamp>,
     /// The timestamp of the first omitted revision, if an intact delta contains it.
     pub after: Option<Timestamp>,
+    /// Whether the restored revision was received late, and so is older than `before`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub before_is_late: bool,
+    /// The same for `after`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub after_is_late: bool,
+}
+
+impl Point {
+    /// Returns the point after `revision`, with the known times of that revision and of the next one.
+    pub fn between(
+        timeline: TimelineId,
+        revision: Revision,
+        before: Option<Received>,
+        after: Option<Received>,
+    ) -> Self {
+        Self {
+            timeline,
+            revision,
+            before: before.map(|received| received.time),
+            after: after.map(|received| received.time),
+            before_is_late: before.is_some_and(|received| received.is_late),
+            after_is_late: after.is_some_and(|received| received.is_late),
+        }
+    }
 }

@@ -40,12 +40,11 @@ use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::{ReadAt, Reader, Sink};
 use druid_etcd_format::mvcc::{Alarm, KeyValue, RowKey, bucket};
 use druid_upgrade::etcd::version::Minor;
-use jiff::Timestamp;
 use thiserror::Error;
 
 use self::leases::Leases;
 use super::database::{self, CopyError, Rows};
-use super::delta::{Change, Event};
+use super::delta::{Change, Event, Received};
 pub use digest::restored_digest;
 pub use plan::{Bump, Plan};
 pub use selection::{LiveRowScan, Retained, RowSelection, SelectingSink};
@@ -91,8 +90,8 @@ pub enum ReplayError<W> {
 /// When the revisions on both sides of the target were backed up. A time is known only if a replayed delta contains it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BoundaryTimes {
-    pub last_restored: Option<Timestamp>,
-    pub first_omitted: Option<Timestamp>,
+    pub last_restored: Option<Received>,
+    pub first_omitted: Option<Received>,
 }
 
 /// A replay in progress. Nothing else may write to the sink between [`Self::begin`] and [`Self::finish`].
@@ -181,11 +180,15 @@ impl Replay {
         sink: &mut K,
     ) -> Result<(), ReplayError<K::Error>> {
         if self.target.is_some_and(|target| event.revision > target) {
-            self.boundary_times.first_omitted.get_or_insert(event.time);
+            self.boundary_times
+                .first_omitted
+                .get_or_insert(event.received());
             return Ok(());
         }
         if self.target == Some(event.revision) {
-            self.boundary_times.last_restored.get_or_insert(event.time);
+            self.boundary_times
+                .last_restored
+                .get_or_insert(event.received());
         }
 
         if event.revision <= self.skip_through {

@@ -47,8 +47,12 @@ pub struct RestoreResult {
     pub revision: i64,
     /// Time of the last restored write, if the backups record it.
     pub last_write: Option<String>,
+    /// True if the backup received that write late, so that it is older than `lastWrite`.
+    pub last_write_late: Option<bool>,
     /// Time of the first write that is rolled back, if the backups record it.
     pub next_write: Option<String>,
+    /// True if the backup received that write late, so that it is older than `nextWrite`.
+    pub next_write_late: Option<bool>,
     /// What to check after the restore, such as dropped users, or a target after the last backup.
     pub warning: Option<String>,
     /// Timeline that has the state from before the restore.
@@ -59,6 +63,31 @@ pub struct RestoreResult {
     pub undo: Option<String>,
 }
 
+impl RestoreResult {
+    /// Returns `last_write`, with a mark if it is late.
+    pub fn describe_last_write(&self) -> Option<String> {
+        Some(describe_time(
+            self.last_write.as_ref()?,
+            self.last_write_late,
+        ))
+    }
+
+    /// Returns `next_write`, with a mark if it is late.
+    pub fn describe_next_write(&self) -> Option<String> {
+        Some(describe_time(
+            self.next_write.as_ref()?,
+            self.next_write_late,
+        ))
+    }
+}
+
+fn describe_time(time: &str, is_late: Option<bool>) -> String {
+    if is_late == Some(true) {
+        return format!("{time} or earlier (backed up late)");
+    }
+    time.to_owned()
+}
+
 impl fmt::Display for RestoreResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -66,10 +95,10 @@ impl fmt::Display for RestoreResult {
             "revision {} of timeline {}",
             self.revision, self.timeline
         )?;
-        if let Some(time) = &self.last_write {
+        if let Some(time) = self.describe_last_write() {
             write!(f, ", written at {time}")?;
         }
-        if let Some(time) = &self.next_write {
+        if let Some(time) = self.describe_next_write() {
             write!(f, ", before the write at {time}")?;
         }
         if let Some(warning) = &self.warning {

@@ -348,16 +348,13 @@ fn replay_route<K: Sink<Error = DrainError<io::Error>>, T>(
     let (bytes, finished) = (output.finish)(sink).map_err(ReplayFailure::Output)?;
 
     let times = written.boundary_times;
-    let point = Point {
-        timeline: source.listing.timeline().id,
-        revision: chain.to,
-        before: times
-            .last_restored
-            .or_else(|| evidence.time_of(source.listing, chain.to)),
-        after: times
-            .first_omitted
-            .or_else(|| evidence.time_of(source.listing, chain.to.next())),
-    };
+    let time_of = |revision| evidence.time_of(source.listing, revision);
+    let point = Point::between(
+        source.listing.timeline().id,
+        chain.to,
+        times.last_restored.or_else(|| time_of(chain.to)),
+        times.first_omitted.or_else(|| time_of(chain.to.next())),
+    );
     let mut corrupt = evidence.known.damaged.clone();
     corrupt.extend(avoided_bases(evidence.known, &chain));
 

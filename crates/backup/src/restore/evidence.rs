@@ -6,14 +6,13 @@ use std::path::Path;
 
 use druid_backup_core::agreement::{Comparison, Sample, first_compared_revision};
 use druid_backup_core::database::{CopyError, compaction_revision};
-use druid_backup_core::delta::Event;
+use druid_backup_core::delta::{Event, Received};
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::names::{Key, Kind};
 use druid_backup_core::point::Cut;
 use druid_backup_core::restorable::{Read, ReadSoFar};
 use druid_etcd_format::Revision;
 use druid_store::location::Location;
-use jiff::Timestamp;
 use tokio::runtime::Handle;
 
 use super::base::{Base, BaseDownload, Scanned};
@@ -150,18 +149,18 @@ impl<'a> Evidence<'a> {
     }
 
     /// Returns the timestamp of a revision. It is only reported, so an unreadable delta does not fail the restore.
-    pub(super) fn time_of(&self, listing: &Listing, revision: Revision) -> Option<Timestamp> {
+    pub(super) fn time_of(&self, listing: &Listing, revision: Revision) -> Option<Received> {
         self.known
             .usable(listing)
             .filter(|snapshot| snapshot.is_delta_with(revision))
             .find_map(|delta| self.time_in_delta(delta, revision))
     }
 
-    fn time_in_delta(&self, delta: &Object, revision: Revision) -> Option<Timestamp> {
+    fn time_in_delta(&self, delta: &Object, revision: Revision) -> Option<Received> {
         let mut time = None;
         let verified = self.events(delta, |event| {
             if event.revision == revision {
-                time.get_or_insert(event.time);
+                time.get_or_insert(event.received());
             }
         });
 

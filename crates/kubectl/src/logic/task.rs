@@ -107,7 +107,7 @@ fn restored(restore: &RestoreResult, result: &TaskResult) -> Lines {
     let all = [
         ("restored revision", Some(restore.revision.to_string())),
         ("from timeline", Some(restore.timeline.clone())),
-        ("last restored write", restore.last_write.clone()),
+        ("last restored write", restore.describe_last_write()),
         dropped(restore),
         (
             "new revision",
@@ -134,7 +134,7 @@ fn dropped(restore: &RestoreResult) -> (&'static str, Option<String>) {
             let range = format!("timeline {timeline}, up to revision {revision}");
             ("abandoned", Some(range))
         }
-        _ => ("first dropped write", restore.next_write.clone()),
+        _ => ("first dropped write", restore.describe_next_write()),
     }
 }
 
@@ -166,6 +166,20 @@ mod tests {
 
         assert!(printed(Some("writes")).contains("possibly lost         writes"));
         assert!(!printed(None).contains("possibly lost"));
+    }
+
+    #[test]
+    fn time_of_a_late_write_is_marked() {
+        let restore = RestoreResult {
+            last_write: Some("06:10".to_owned()),
+            last_write_late: Some(true),
+            next_write: Some("06:11".to_owned()),
+            ..RestoreResult::default()
+        };
+
+        let text = restored(&restore, &TaskResult::default());
+        assert!(text.contains("06:10 or earlier (backed up late)"), "{text}");
+        assert!(text.contains("06:11\n"), "{text}");
     }
 
     #[test]

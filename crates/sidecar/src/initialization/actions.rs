@@ -185,12 +185,7 @@ impl Initializer {
         };
         let report = RestoreReport {
             reason: Reason::Recovery,
-            point: Point {
-                timeline: TimelineId::INITIAL,
-                revision,
-                before: None,
-                after: None,
-            },
+            point: Point::between(TimelineId::INITIAL, revision, None, None),
             backed_up_at: None,
             timeline: None,
             bumped_to: revision,

@@ -288,12 +288,7 @@ impl<'a> FinalBackup<'a> {
         let location = &self.store.location;
         upload::store(self.runtime, location, timeline, name, database, self.meter)?;
 
-        Ok(Point {
-            timeline: timeline.id,
-            revision,
-            before: None,
-            after: None,
-        })
+        Ok(Point::between(timeline.id, revision, None, None))
     }
 }
 

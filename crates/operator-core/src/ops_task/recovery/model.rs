@@ -404,6 +404,8 @@ pub(super) fn point(revision: i64) -> Point {
         revision: Revision::new(revision).unwrap(),
         before: Some(BEGAN),
         after: None,
+        before_is_late: false,
+        after_is_late: false,
     }
 }
 

@@ -70,6 +70,8 @@ impl Restore {
             revision: point.revision.get(),
             last_write: point.before.map(|it| it.to_string()),
             next_write: point.after.map(|it| it.to_string()),
+            last_write_late: point.before_is_late.then_some(true),
+            next_write_late: point.after_is_late.then_some(true),
             warning: warning.map(|it| excerpt(it, MAX_WARNING_CHARS)),
             ..RestoreResult::default()
         }
@@ -284,6 +286,7 @@ pub(super) fn record_seed_outcome(
     if result.revision != outcome.source.get() {
         result.revision = outcome.source.get();
         result.last_write = None;
+        result.last_write_late = None;
     }
 
     if let Some(Point {
