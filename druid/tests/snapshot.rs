@@ -4,6 +4,7 @@ mod etcdctl;
 pub(crate) mod failures;
 mod other_readers;
 mod output;
+mod released_reader;
 
 use std::fs;
 use std::path::Path;

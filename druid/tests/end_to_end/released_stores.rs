@@ -13,7 +13,7 @@ use test_support::workdir::{druid, json, succeed};
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data");
 
 /// The released commits that wrote timelines.
-const VERSIONS: [&str; 3] = ["9cd7a8a", "3b4c33c", "cf1d0f2"];
+const VERSIONS: [&str; 4] = ["9cd7a8a", "3b4c33c", "cf1d0f2", "dfff0ac4"];
 
 #[test]
 fn forked_store_restores_every_timeline() {
