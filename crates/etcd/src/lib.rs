@@ -574,6 +574,17 @@ impl Client {
             .await
     }
 
+    /// Raises CORRUPT for a member, as etcd's corruption check does.
+    pub async fn alarm_raise_corrupt(
+        &self,
+        member: MemberId,
+        deadline: Duration,
+    ) -> Result<(), Error> {
+        let action = pb::alarm_request::AlarmAction::Activate;
+        self.alarm(action, member, pb::AlarmType::Corrupt, deadline)
+            .await
+    }
+
     /// Disarms the NOSPACE alarm of a member.
     pub async fn alarm_disarm(&self, member: MemberId, deadline: Duration) -> Result<(), Error> {
         let action = pb::alarm_request::AlarmAction::Deactivate;
@@ -582,7 +593,7 @@ impl Client {
     }
 
     /// Disarms the CORRUPT alarm that names a member, which may have been removed.
-    pub(crate) async fn alarm_disarm_corrupt(
+    pub async fn alarm_disarm_corrupt(
         &self,
         member: MemberId,
         deadline: Duration,

@@ -14,11 +14,12 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UnixStream};
 
 /// How long requests get to finish after SIGTERM. A watch never finishes; its client resumes it on another member.
 pub const DRAIN_TIME: Duration = Duration::from_secs(1);
@@ -30,22 +31,38 @@ const INVALID_AUTHORITY: &str = "gateway-is-disabled\n";
 
 /// A connection to a client port without TLS on which nothing is sent. etcd aborts no request while it is open.
 #[derive(Debug)]
-pub struct IdleConnection(TcpStream);
+pub struct IdleConnection<Stream = TcpStream>(Stream);
 
 impl IdleConnection {
     /// Connects, and returns once etcd has accepted the connection. Call this before SIGTERM.
     pub async fn open(address: SocketAddr) -> io::Result<Self> {
-        let connect = async {
-            let idle = TcpStream::connect(address).await?;
+        Self::open_with(|| TcpStream::connect(address)).await
+    }
+}
+
+impl IdleConnection<UnixStream> {
+    /// Like [`IdleConnection::open`], for a member that listens on a unix socket.
+    pub async fn open_socket(path: &Path) -> io::Result<Self> {
+        Self::open_with(|| UnixStream::connect(path)).await
+    }
+}
+
+impl<Stream: AsyncRead + AsyncWrite + Unpin> IdleConnection<Stream> {
+    async fn open_with<F>(connect: impl Fn() -> F) -> io::Result<Self>
+    where
+        F: Future<Output = io::Result<Stream>>,
+    {
+        let accepted = async {
+            let idle = connect().await?;
 
             // etcd accepts connections in order, so a response on a later one proves that it has accepted the first.
-            let mut later = TcpStream::connect(address).await?;
+            let mut later = connect().await?;
             later.write_all(b"GET /version HTTP/1.0\r\n\r\n").await?;
             later.read_u8().await?;
 
             Ok(Self(idle))
         };
-        tokio::time::timeout(ACCEPT_TIMEOUT, connect).await?
+        tokio::time::timeout(ACCEPT_TIMEOUT, accepted).await?
     }
 
     /// Closes the connection after [`DRAIN_TIME`], which lets etcd exit. Call this after SIGTERM.

@@ -18,7 +18,7 @@ use crate::lab::cluster::Size;
 /// Starts a cluster on this machine, fills it with keys, and runs writers, readers and watchers while the operator's
 /// upgrade engine upgrades it to --to, rolls it back to --from, and upgrades it again. Then verifies that every
 /// acknowledged write is present, no watch missed or repeated an event, the recorded history is linearizable, and all
-/// members hold the same data. The cluster uses only a temporary directory and free loopback ports.
+/// members hold the same data. The cluster uses only a private temporary directory, and opens no network port.
 ///
 /// Searches for etcd in this order: --etcd, --etcd-dir, the PATH, and druid-etcd, a binary beside druid that bundles
 /// 3.4.34 and 3.5.27.

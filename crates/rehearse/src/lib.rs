@@ -459,7 +459,7 @@ fn lab_spec(
 
 fn clients(lab: &Lab) -> Result<Vec<(MemberName, Client)>, RehearseError> {
     let client = |(name, url): (MemberName, String)| {
-        let endpoint: Endpoint = url.parse()?;
+        let endpoint = Endpoint::url_or_socket(&url)?;
         let dir = DataDir::new(&lab.data_dir(&name))?;
         Ok((name, Client::new(endpoint, None)?.with_data_dir(dir)))
     };

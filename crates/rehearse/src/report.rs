@@ -42,26 +42,56 @@ pub(crate) fn write(report: &Report, directory: &Path) -> Result<ReportPaths, Wr
         json: directory.join("report.json"),
         html: directory.join("report.html"),
     };
-    replace(&written.json, &json::render(report)?)?;
-    replace(&written.html, &html::render(report))?;
+    replace(&written.json, &json::render(report)?, readers(report))?;
+    replace(&written.html, &html::render(report), readers(report))?;
     Ok(written)
 }
 
-fn replace(path: &Path, content: &str) -> Result<(), WriteReportError> {
-    atomic::replace(path, content.as_bytes(), Readers::Default).map_err(|source| {
-        WriteReportError::File {
-            path: path.to_owned(),
-            source,
-        }
+/// A report quotes the errors of the restore and of etcd, which can contain the keys of a backup.
+fn readers(report: &Report) -> Readers {
+    if report.source.is_some() {
+        Readers::Owner
+    } else {
+        Readers::Default
+    }
+}
+
+fn replace(path: &Path, content: &str, readers: Readers) -> Result<(), WriteReportError> {
+    atomic::replace(path, content.as_bytes(), readers).map_err(|source| WriteReportError::File {
+        path: path.to_owned(),
+        source,
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
+    use crate::logic::report::{Source, Survived};
 
     pub(super) fn small() -> Report {
         serde_json::from_str(include_str!("../tests/golden/report.json")).unwrap()
+    }
+
+    pub(super) fn source() -> Source {
+        Source {
+            store: "/backups".to_owned(),
+            base: "v2/Full-00000000-00000101-1795355041.gz".to_owned(),
+            deltas: 1,
+            revision: 102,
+            keys: 101,
+            database_bytes: 36_864,
+            bytes_in_use: 32_768,
+            restored_bytes: 32_768,
+            restore_ms: 6,
+            survived: Survived {
+                keys: 100,
+                sha256: "00".to_owned(),
+                checks: 3,
+                same: Some(true),
+            },
+        }
     }
 
     #[test]
@@ -81,6 +111,19 @@ mod tests {
                 .ends_with("</html>\n")
         );
         assert_eq!(std::fs::read_dir(&inner).unwrap().count(), 2);
+    }
+
+    #[test]
+    fn report_on_a_backup_is_private_and_any_other_follows_the_umask() {
+        let directory = tempfile::tempdir().unwrap();
+        let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
+        let ordinary = directory.path().join("ordinary");
+        std::fs::write(&ordinary, "").unwrap();
+
+        for (source, expected) in [(None, mode(&ordinary)), (Some(source()), 0o600)] {
+            let written = write(&Report { source, ..small() }, directory.path()).unwrap();
+            assert_eq!([mode(&written.json), mode(&written.html)], [expected; 2]);
+        }
     }
 
     #[test]

@@ -102,8 +102,7 @@ pub async fn run(state: &Path) -> Result<(), WorkerError> {
 
 fn clients(plan: &Plan) -> Result<Vec<(MemberName, Client)>, WorkerError> {
     let client = |(name, url): (&MemberName, &String)| {
-        let endpoint: etcd::Endpoint = url
-            .parse()
+        let endpoint = etcd::Endpoint::url_or_socket(url)
             .map_err(|error| WorkerError::Address(format!("{error}")))?;
         let client =
             Client::new(endpoint, None).map_err(|error| WorkerError::Address(error.to_string()))?;

@@ -1,4 +1,4 @@
-//! The temporary cluster: its directory, ports, members and template.
+//! The temporary cluster: its directory, members and template.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,9 +27,9 @@ use tokio::time::{Instant, sleep};
 use super::binaries::{Binaries, BinaryError};
 use super::config::{Config, InitialClusterState};
 use super::events::{Event, EventKind, Events};
-use super::ports::{Addresses, PortClaims, ReservedPorts};
 use super::seed::{Seed, SeedError, Seeded};
 use super::snapshot::Snapshots;
+use super::sockets::{self, initial_cluster};
 use super::supervisor::{Image, MemberError, Plan, Shared, StopMode, Supervisor};
 use super::workdir::WorkDir;
 use super::{lock, probe};
@@ -57,6 +57,11 @@ impl Size {
             Self::Three => 3,
             Self::Five => 5,
         }
+    }
+
+    fn founders(self) -> Vec<MemberName> {
+        let name = |number| MemberName(format!("etcd-{number}"));
+        (0..self.count()).map(name).collect()
     }
 }
 
@@ -111,16 +116,6 @@ pub(crate) enum LabError {
         /// The bytes that the members require to start.
         need: u64,
     },
-    #[error("no free port on 127.0.0.1: {source}; stop the processes that use the ports, or retry")]
-    NoPort { source: io::Error },
-    /// Other processes took the ports on every attempt.
-    #[error("{member}: another process took its port {times} times ({last_words}); retry")]
-    PortTaken {
-        member: MemberName,
-        /// The number of attempts.
-        times: u32,
-        last_words: String,
-    },
     #[error(
         "{member} exited at startup: {last_words}; run its etcd binary manually to investigate"
     )]
@@ -142,31 +137,16 @@ pub(crate) enum LabError {
     Member(#[from] MemberError),
 }
 
-/// A member's process and listen addresses.
-#[derive(Debug)]
-struct Member {
-    addresses: Addresses,
-    supervisor: Supervisor,
-    _claims: PortClaims,
-}
-
-/// A member that has reserved ports but has not joined yet.
+/// A member whose name is free, and that has not joined yet.
 #[derive(Debug)]
 pub(crate) struct NewMember {
     name: MemberName,
-    held: ReservedPorts,
-    addresses: Addresses,
 }
 
 impl NewMember {
-    #[cfg(test)]
-    pub(crate) fn client(&self) -> std::net::SocketAddrV4 {
-        self.addresses.client
-    }
-
     /// Returns the peer URL for `MemberAdd`.
     pub(crate) fn peer_url(&self) -> String {
-        self.addresses.peer_url()
+        sockets::peer_url(&self.name)
     }
 }
 
@@ -175,9 +155,9 @@ impl NewMember {
 pub(crate) struct Lab {
     spec: Spec,
     shared: Shared,
-    members: BTreeMap<MemberName, Member>,
+    members: BTreeMap<MemberName, Supervisor>,
     /// Processes that the platform does not manage.
-    strays: Mutex<BTreeMap<MemberName, Member>>,
+    strays: Mutex<BTreeMap<MemberName, Supervisor>>,
     snapshots: Snapshots,
     seeded: Option<Seeded>,
     /// Declared last, so that the directory is removed after all writers have stopped.
@@ -186,15 +166,12 @@ pub(crate) struct Lab {
 
 /// The timeout for the bootstrap of an empty cluster.
 const FORMING: Duration = Duration::from_secs(30);
-/// The maximum number of port allocation attempts.
-const PORT_TRIES: u32 = 4;
 /// Two preallocated WAL segments, the database and some headroom.
 const DISK_PER_MEMBER: u64 = 160 << 20;
 
-/// The ports and the directory of a lab, with the backup restored. No member runs yet, so any etcd version can follow.
+/// The directory of a lab, with the backup restored. No member runs yet, so any etcd version can follow.
 #[derive(Debug)]
 pub(crate) struct Site {
-    founders: BTreeMap<MemberName, (Addresses, ReservedPorts)>,
     dir: WorkDir,
     seeded: Option<Seeded>,
 }
@@ -206,39 +183,15 @@ impl Site {
         parent: Option<&Path>,
         seed: Option<Seed>,
     ) -> Result<Self, LabError> {
-        Self::prepare_on(members, parent, seed, ReservedPorts::pick).await
-    }
-
-    /// `pick` returns the ports of one member.
-    async fn prepare_on(
-        members: Size,
-        parent: Option<&Path>,
-        seed: Option<Seed>,
-        pick: impl Fn() -> io::Result<ReservedPorts>,
-    ) -> Result<Self, LabError> {
-        let held = (0..members.count())
-            .map(|_| pick())
-            .collect::<io::Result<Vec<_>>>()
-            .map_err(|source| LabError::NoPort { source })?;
-        let founders = founders(held)?;
         let parent = parent.map_or_else(std::env::temp_dir, Path::to_owned);
         let dir = directory(members, &parent)?;
         let Some(seed) = seed else {
-            return Ok(Self {
-                founders,
-                dir,
-                seeded: None,
-            });
+            return Ok(Self { dir, seeded: None });
         };
 
-        let peer_urls = founders
-            .iter()
-            .map(|(name, (addresses, _))| (name.clone(), addresses.peer_url()))
-            .collect();
-        let planted = seed.plant(dir, peer_urls, CLUSTER_TOKEN).await;
+        let planted = seed.plant(dir, members.founders(), CLUSTER_TOKEN).await;
         let (dir, seeded) = planted.map_err(|error| unseeded(members, &parent, error))?;
         Ok(Self {
-            founders,
             dir,
             seeded: Some(seeded),
         })
@@ -259,45 +212,24 @@ impl Lab {
 
     /// Starts the members, and waits until each is healthy. Prepares a site unless the caller has done so.
     pub(crate) async fn start_at(spec: Spec, site: Option<Site>) -> Result<Self, LabError> {
-        Self::start_on(spec, site, |_| ReservedPorts::pick()).await
-    }
-
-    /// Starts the lab. `pick` takes the attempt number and returns the ports of one member.
-    pub(super) async fn start_on(
-        spec: Spec,
-        mut prepared: Option<Site>,
-        pick: impl Fn(u32) -> io::Result<ReservedPorts>,
-    ) -> Result<Self, LabError> {
         let program = spec.binaries.resolve(spec.version).await?;
         let image = Image {
             member_template: MemberTemplate::plain(spec.version),
             program,
         };
-        let mut attempt = 0;
-        loop {
-            attempt += 1;
-            // The restored data contains the peer URLs, so a retry with other ports needs a new site.
-            let site = if let Some(site) = prepared.take() {
-                site
-            } else {
-                let parent = spec.parent.as_deref();
-                Site::prepare_on(spec.members, parent, spec.seed.clone(), || pick(attempt)).await?
-            };
-            let lab = Self::boot(spec.clone(), &image, site)?;
-            match lab.formed(attempt).await {
-                Ok(()) => return Ok(lab),
-                Err(LabError::PortTaken { .. }) if attempt < PORT_TRIES => {}
-                Err(error) => return Err(error),
-            }
-        }
+        let site = match site {
+            Some(site) => site,
+            None => Site::prepare(spec.members, spec.parent.as_deref(), spec.seed.clone()).await?,
+        };
+
+        let lab = Self::boot(spec, &image, site)?;
+        lab.formed().await?;
+        Ok(lab)
     }
 
     fn boot(spec: Spec, image: &Image, site: Site) -> Result<Self, LabError> {
-        let Site {
-            founders,
-            dir,
-            seeded,
-        } = site;
+        let Site { dir, seeded } = site;
+        let founders = spec.members.founders();
         let mut lab = Self {
             shared: Shared {
                 template: Arc::new(Mutex::new(image.clone())),
@@ -312,17 +244,11 @@ impl Lab {
             spec,
             dir,
         };
-        let cluster = initial_cluster(founders.iter().map(|(name, (at, _))| (name, at)));
-        for (name, (addresses, held)) in founders {
-            let plan = lab.plan(&name, &addresses, &cluster, InitialClusterState::New)?;
-            let claims = held.hand_over();
+        let cluster = initial_cluster(&founders);
+        for name in founders {
+            let plan = lab.plan(&name, &cluster, InitialClusterState::New)?;
             let supervisor = Supervisor::start(plan, image.clone(), lab.shared.clone());
-            let member = Member {
-                addresses,
-                supervisor,
-                _claims: claims,
-            };
-            lab.members.insert(name, member);
+            lab.members.insert(name, supervisor);
         }
         Ok(lab)
     }
@@ -331,7 +257,6 @@ impl Lab {
     fn plan(
         &self,
         name: &MemberName,
-        addresses: &Addresses,
         cluster: &str,
         joins: InitialClusterState,
     ) -> Result<Plan, LabError> {
@@ -340,7 +265,7 @@ impl Lab {
         fs::create_dir_all(&home).map_err(|error| unwritable(&home, error))?;
 
         let data = home.join("data");
-        let config = Config::new(name, &data, addresses, cluster, joins, self.spec.settings)
+        let config = Config::new(name, &data, cluster, joins, self.spec.settings)
             .map_err(|error| unwritable(&home, error.into()))?;
         let stop_mode = match self.spec.members {
             // Clients have no other member to turn to, so a graceful stop would only prolong the outage.
@@ -352,7 +277,8 @@ impl Lab {
             shim: self.spec.shim.clone(),
             broken: self.spec.broken,
             stop_mode,
-            client_address: addresses.client.into(),
+            lab_dir: self.dir().to_owned(),
+            client_socket: self.client_socket(name),
             config: Arc::new(Mutex::new(config)),
             config_file: home.join("etcd.yaml"),
             log: home.join("etcd.log"),
@@ -360,14 +286,14 @@ impl Lab {
         })
     }
 
-    async fn formed(&self, attempt: u32) -> Result<(), LabError> {
+    async fn formed(&self) -> Result<(), LabError> {
         let after = FORMING + self.read_allowance();
         let until = Instant::now() + after;
         loop {
             let mut silent = Vec::new();
-            for (name, member) in &self.members {
-                self.check_start(name, &member.supervisor, attempt)?;
-                if !probe::healthy(member.addresses.client).await {
+            for (name, supervisor) in &self.members {
+                self.check_start(name, supervisor)?;
+                if !probe::healthy(&self.client_socket(name)).await {
                     silent.push(name.to_string());
                 }
             }
@@ -384,26 +310,13 @@ impl Lab {
         }
     }
 
-    fn check_start(
-        &self,
-        name: &MemberName,
-        supervisor: &Supervisor,
-        times: u32,
-    ) -> Result<(), LabError> {
+    fn check_start(&self, name: &MemberName, supervisor: &Supervisor) -> Result<(), LabError> {
         let Process::Failing {
             exits, last_words, ..
         } = supervisor.process()
         else {
             return Ok(());
         };
-        let member = name.clone();
-        if last_words.contains("address already in use") {
-            return Err(LabError::PortTaken {
-                member,
-                times,
-                last_words,
-            });
-        }
         if last_words
             .to_lowercase()
             .contains("no space left on device")
@@ -416,6 +329,7 @@ impl Lab {
         if exits < 2 {
             return Ok(());
         }
+        let member = name.clone();
         Err(LabError::MemberEnds { member, last_words })
     }
 
@@ -445,8 +359,15 @@ impl Lab {
         self.shared.service.clone()
     }
 
+    /// Returns URLs that do not depend on the working directory, for [`druid_etcd::Endpoint::url_or_socket`].
     pub(crate) fn client_urls(&self) -> BTreeMap<MemberName, String> {
-        self.urls(Addresses::client_url)
+        let url = |name| format!("unix://{}", self.client_socket(name).display());
+        let names = self.members.keys();
+        names.map(|name| (name.clone(), url(name))).collect()
+    }
+
+    pub(super) fn client_socket(&self, name: &MemberName) -> PathBuf {
+        self.dir.socket_path(&sockets::client_socket(name))
     }
 
     pub(crate) fn data_dirs(&self) -> BTreeMap<MemberName, PathBuf> {
@@ -471,16 +392,11 @@ impl Lab {
         read_allowance(files.map(|it| it.len()).sum())
     }
 
-    fn urls(&self, url: impl Fn(&Addresses) -> String) -> BTreeMap<MemberName, String> {
-        let url = |(name, member): (&MemberName, &Member)| (name.clone(), url(&member.addresses));
-        self.members.iter().map(url).collect()
-    }
-
     /// Returns the platform's view of the member processes.
     pub(crate) fn processes(&self) -> BTreeMap<MemberName, Process> {
         self.members
             .iter()
-            .map(|(name, member)| (name.clone(), member.supervisor.process()))
+            .map(|(name, supervisor)| (name.clone(), supervisor.process()))
             .collect()
     }
 
@@ -490,7 +406,7 @@ impl Lab {
         self.members
             .iter()
             .chain(strays.iter())
-            .filter_map(|(name, member)| Some((name.clone(), member.supervisor.pid()?)))
+            .filter_map(|(name, supervisor)| Some((name.clone(), supervisor.pid()?)))
             .collect()
     }
 
@@ -508,7 +424,7 @@ impl Lab {
     /// Sets a key in a member's configuration, from its next start on.
     #[cfg(test)]
     pub(crate) fn configure(&self, name: &MemberName, key: &'static str, value: serde_json::Value) {
-        let config = &self.members[name].supervisor.config;
+        let config = &self.members[name].config;
         lock(config).own_keys.insert(key, value);
     }
 
@@ -529,7 +445,7 @@ impl Lab {
 
     fn member(&self, name: &MemberName) -> Result<&Supervisor, LabError> {
         match self.members.get(name) {
-            Some(member) => Ok(&member.supervisor),
+            Some(supervisor) => Ok(supervisor),
             None => Err(LabError::NoSuchMember {
                 member: name.clone(),
             }),
@@ -579,41 +495,23 @@ impl Lab {
         Ok(self.member(name)?.flip_byte().await?)
     }
 
-    /// Reserves ports for an additional member that the platform does not manage. Add its peer URL to the member list,
+    /// Names an additional member that the platform does not manage. Add its peer URL to the member list,
     /// then call [`Lab::add_member_process`].
     pub(crate) fn new_member(&self, name: MemberName) -> Result<NewMember, LabError> {
         if self.members.contains_key(&name) || lock(&self.strays).contains_key(&name) {
             return Err(LabError::NameTaken { member: name });
         }
-        let no_port = |source| LabError::NoPort { source };
-        let held = ReservedPorts::pick().map_err(no_port)?;
-        let addresses = held.addresses().map_err(no_port)?;
-        Ok(NewMember {
-            name,
-            held,
-            addresses,
-        })
+        Ok(NewMember { name })
     }
 
     /// Starts the member with the template's version, without waiting.
     pub(crate) fn add_member_process(&self, new: NewMember) -> Result<(), LabError> {
-        let NewMember {
-            name,
-            held,
-            addresses,
-        } = new;
-        let members = self.members.iter().map(|(name, m)| (name, &m.addresses));
-        let cluster = initial_cluster(members.chain([(&name, &addresses)]));
-        let plan = self.plan(&name, &addresses, &cluster, InitialClusterState::Existing)?;
+        let NewMember { name } = new;
+        let cluster = initial_cluster(self.members.keys().chain([&name]));
+        let plan = self.plan(&name, &cluster, InitialClusterState::Existing)?;
         let image = lock(&self.shared.template).clone();
-        let claims = held.hand_over();
         let supervisor = Supervisor::start(plan, image, self.shared.clone());
-        let member = Member {
-            addresses,
-            supervisor,
-            _claims: claims,
-        };
-        lock(&self.strays).insert(name, member);
+        lock(&self.strays).insert(name, supervisor);
         Ok(())
     }
 
@@ -622,7 +520,7 @@ impl Lab {
         let strays = std::mem::take(&mut *lock(&self.strays));
         let all: Vec<_> = self.members.values().chain(strays.values()).collect();
         // Stop all members concurrently, so that none waits for a quorum.
-        let ends = all.iter().map(|member| member.supervisor.begin_end());
+        let ends = all.iter().map(|supervisor| supervisor.begin_end());
         for end in ends.collect::<Vec<_>>() {
             let _ = end.await;
         }
@@ -635,19 +533,6 @@ impl Drop for Lab {
     }
 }
 
-/// Returns the initial members and their reserved ports.
-fn founders(
-    held: Vec<ReservedPorts>,
-) -> Result<BTreeMap<MemberName, (Addresses, ReservedPorts)>, LabError> {
-    let founder = |(number, held): (usize, ReservedPorts)| {
-        let addresses = held
-            .addresses()
-            .map_err(|source| LabError::NoPort { source })?;
-        Ok((MemberName(format!("etcd-{number}")), (addresses, held)))
-    };
-    held.into_iter().enumerate().map(founder).collect()
-}
-
 fn unseeded(members: Size, parent: &Path, error: SeedError) -> LabError {
     if error.is_full_disk() {
         LabError::DiskFull {
@@ -657,13 +542,6 @@ fn unseeded(members: Size, parent: &Path, error: SeedError) -> LabError {
     } else {
         LabError::Seed(error)
     }
-}
-
-fn initial_cluster<'a>(members: impl Iterator<Item = (&'a MemberName, &'a Addresses)>) -> String {
-    let pairs: Vec<_> = members
-        .map(|(name, at)| format!("{name}={}", at.peer_url()))
-        .collect();
-    pairs.join(",")
 }
 
 fn directory(members: Size, parent: &Path) -> Result<WorkDir, LabError> {

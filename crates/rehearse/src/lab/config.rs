@@ -9,7 +9,7 @@ use druid_upgrade::etcd::version::Minor;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::ports::Addresses;
+use super::sockets::{client_url, peer_url};
 
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -33,7 +33,6 @@ impl Config {
     pub(crate) fn new(
         name: &MemberName,
         data_dir: &Path,
-        addresses: &Addresses,
         initial_cluster: &str,
         state: InitialClusterState,
         settings: EtcdSettings<'static>,
@@ -41,10 +40,10 @@ impl Config {
         let own_keys = BTreeMap::from([
             ("name", json!(name.0)),
             ("data-dir", serde_json::to_value(data_dir)?),
-            ("listen-client-urls", json!(addresses.client_url())),
-            ("advertise-client-urls", json!(addresses.client_url())),
-            ("listen-peer-urls", json!(addresses.peer_url())),
-            ("initial-advertise-peer-urls", json!(addresses.peer_url())),
+            ("listen-client-urls", json!(client_url(name))),
+            ("advertise-client-urls", json!(client_url(name))),
+            ("listen-peer-urls", json!(peer_url(name))),
+            ("initial-advertise-peer-urls", json!(peer_url(name))),
             ("initial-cluster", json!(initial_cluster)),
             ("initial-cluster-state", json!(state)),
         ]);

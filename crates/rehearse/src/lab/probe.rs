@@ -1,7 +1,7 @@
-//! An HTTP health probe on loopback, used before a member has a client.
+//! An HTTP health probe on a client socket, used before a member has a client.
 
 use std::io;
-use std::net::SocketAddrV4;
+use std::path::Path;
 use std::time::Duration;
 
 use druid_common::web::HttpClient;
@@ -9,10 +9,10 @@ use druid_common::web::HttpClient;
 const DEADLINE: Duration = Duration::from_secs(1);
 
 /// Sends a GET request and returns the body of a 200 response.
-pub(crate) async fn get(address: SocketAddrV4, path: &str) -> io::Result<String> {
-    let client = HttpClient::plain().map_err(io::Error::other)?;
+pub(crate) async fn get(socket: &Path, path: &str) -> io::Result<String> {
+    let client = HttpClient::for_socket(socket.to_owned(), None).map_err(io::Error::other)?;
     let answer = client
-        .get(&format!("http://{address}{path}"), DEADLINE)
+        .get(&format!("http://localhost{path}"), DEADLINE)
         .await;
     let answer = answer.map_err(io::Error::other)?;
     if !answer.status.is_success() {
@@ -22,8 +22,8 @@ pub(crate) async fn get(address: SocketAddrV4, path: &str) -> io::Result<String>
 }
 
 /// Returns whether a member can commit.
-pub(crate) async fn healthy(address: SocketAddrV4) -> bool {
-    get(address, "/health")
+pub(crate) async fn healthy(socket: &Path) -> bool {
+    get(socket, "/health")
         .await
         .is_ok_and(|body| body.contains("\"health\":\"true\""))
 }

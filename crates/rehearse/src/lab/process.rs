@@ -29,6 +29,8 @@ pub(crate) struct Launch {
     /// Makes the process exit immediately.
     pub(crate) broken: bool,
     pub(crate) config: PathBuf,
+    /// etcd creates and finds the members' sockets here.
+    pub(crate) working_dir: PathBuf,
     /// The file that output is appended to.
     pub(crate) log: PathBuf,
 }
@@ -120,6 +122,7 @@ fn command(launch: &Launch, log: File) -> io::Result<Command> {
     let mut command = Command::new(&launch.shim.program);
     command
         .args(args)
+        .current_dir(&launch.working_dir)
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)

@@ -1,6 +1,5 @@
 //! Restores the latest backup of a store into each initial member's data directory before etcd starts.
 
-use std::collections::BTreeMap;
 use std::io::{self, Seek as _};
 use std::path::Path;
 use std::sync::Arc;
@@ -21,6 +20,7 @@ use druid_upgrade::etcd::member::MemberName;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
+use super::sockets::{initial_cluster, peer_url};
 use super::workdir::WorkDir;
 use crate::report::terminal::Ui;
 
@@ -85,7 +85,7 @@ impl Seed {
     pub(super) async fn plant(
         self,
         dir: WorkDir,
-        founders: BTreeMap<MemberName, String>,
+        founders: Vec<MemberName>,
         token: &'static str,
     ) -> Result<(WorkDir, Seeded), SeedError> {
         let runtime = Handle::current();
@@ -100,17 +100,13 @@ impl Seed {
         &self,
         runtime: &Handle,
         dir: &Path,
-        founders: &BTreeMap<MemberName, String>,
+        founders: &[MemberName],
         token: &str,
     ) -> Result<Seeded, SeedError> {
-        let pairs: Vec<_> = founders
-            .iter()
-            .map(|(name, url)| format!("{name}={url}"))
-            .collect();
-        let mut cluster = InitialCluster::parse(&pairs.join(","), token)?;
+        let mut cluster = InitialCluster::parse(&initial_cluster(founders), token)?;
         let mut first: Option<(DataDir, Seeded)> = None;
-        for (done, (name, url)) in (1..).zip(founders) {
-            let identity = cluster.clone().member(name, url)?;
+        for (done, name) in (1..).zip(founders) {
+            let identity = cluster.clone().member(name, &peer_url(name))?;
             let data = DataDir::new(&dir.join(&name.0).join("data"))?;
             match &first {
                 None => {

@@ -3,7 +3,6 @@
 //!
 //! One task does all the work and callers only send it requests, so a canceled caller leaves no partial state.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -25,7 +24,7 @@ use tokio::time::{Instant, sleep_until};
 use super::config::Config;
 use super::events::{Cause, EventKind, Events};
 use super::process::{Launch, Process, Processes, describe};
-use super::{corruption, lock};
+use super::{corruption, lock, sockets};
 use crate::service::Service;
 
 /// The time between SIGTERM and SIGKILL. It exceeds the 7 s that etcd waits for client streams. Under load, 3.5.27 can
@@ -61,7 +60,8 @@ pub(crate) struct Plan {
     /// The version that exits on startup.
     pub(crate) broken: Option<Version>,
     pub(crate) stop_mode: StopMode,
-    pub(crate) client_address: SocketAddr,
+    pub(crate) lab_dir: PathBuf,
+    pub(crate) client_socket: PathBuf,
     /// Written to `config_file` at each start, because the keys depend on the version.
     pub(crate) config: Arc<Mutex<Config>>,
     pub(crate) config_file: PathBuf,
@@ -343,12 +343,14 @@ impl Member {
         let version = self.image.member_template.version;
         let config = lock(&self.plan.config).render(version.minor);
         fs::write(&self.plan.config_file, config)?;
+        sockets::remove_stale(&self.plan.client_socket)?;
 
         let launch = Launch {
             shim: self.plan.shim.clone(),
             program: self.image.program.clone(),
             broken: self.plan.broken == Some(version),
             config: self.plan.config_file.clone(),
+            working_dir: self.plan.lab_dir.clone(),
             log: self.plan.log.clone(),
         };
         self.shared.processes.start(&launch)
@@ -525,7 +527,7 @@ impl Member {
                     self.shared.service.remove(&self.plan.name);
                     tokio::spawn(terminate_gracefully(
                         Arc::clone(&process),
-                        self.plan.client_address,
+                        self.plan.client_socket.clone(),
                     ));
                 } else {
                     terminate(&process);
@@ -556,8 +558,8 @@ fn terminate(process: &Process) {
     process.signal(Signal::SIGCONT);
 }
 
-async fn terminate_gracefully(process: Arc<Process>, client_address: SocketAddr) {
-    let hold = IdleConnection::open(client_address).await;
+async fn terminate_gracefully(process: Arc<Process>, client_socket: PathBuf) {
+    let hold = IdleConnection::open_socket(&client_socket).await;
     terminate(&process);
 
     // A member that accepts no connection has no requests to finish.

@@ -2,18 +2,19 @@
 
 mod engine;
 mod like_a_pod;
+mod privacy;
 
 use std::collections::BTreeMap;
 use std::env;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use druid_etcd::shim::{Shim, shim};
+use druid_etcd::{Client, Endpoint};
 use druid_etcd_format::settings::EtcdSettings;
 use druid_upgrade::etcd::cluster::Process;
 use druid_upgrade::etcd::member::MemberName;
@@ -25,13 +26,13 @@ use tokio::time::{Instant, sleep, timeout};
 use super::binaries::{Binaries, EtcdFlag};
 use super::cluster::{Lab, LabError, Size, Spec};
 use super::events::{Cause, Event, EventKind};
-use super::ports::ReservedPorts;
 use super::probe;
 use super::supervisor::{MemberError, StopMode};
 use super::workdir::WorkDir;
 
 pub(crate) const V34: Version = Version::new(3, 4, 34);
 pub(super) const V35: Version = Version::new(3, 5, 27);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Executes etcd when the lab starts this binary as its shim.
 #[test]
@@ -83,11 +84,7 @@ pub(crate) fn spec(members: Size, version: Version) -> Spec {
         shim: test_shim(),
         parent: None,
         broken: None,
-        // Tests send requests through the gateway.
-        settings: EtcdSettings {
-            grpc_gateway: true,
-            ..EtcdSettings::DEFAULT
-        },
+        settings: EtcdSettings::DEFAULT,
         stop_mode: StopMode::Plain,
         seed: None,
     }
@@ -97,18 +94,18 @@ fn name(number: usize) -> MemberName {
     MemberName(format!("etcd-{number}"))
 }
 
-fn address(url: &str) -> SocketAddrV4 {
-    url.strip_prefix("http://").unwrap().parse().unwrap()
+pub(super) fn client(url: &str) -> Client {
+    Client::new(Endpoint::url_or_socket(url).unwrap(), None).unwrap()
 }
 
 async fn get(lab: &Lab, member: usize, path: &str) -> String {
-    let at = address(&lab.client_urls()[&name(member)]);
-    until(|| async move { probe::get(at, path).await.ok() }).await
+    let socket = lab.client_socket(&name(member));
+    until(|| async { probe::get(&socket, path).await.ok() }).await
 }
 
 /// Polls until the closure returns `Some`.
 pub(super) async fn until<T, F: Future<Output = Option<T>>>(mut look: impl FnMut() -> F) -> T {
-    let found = timeout(Duration::from_secs(20), async {
+    let found = timeout(TIMEOUT, async {
         loop {
             if let Some(found) = look().await {
                 return found;
@@ -312,18 +309,18 @@ async fn a_member_that_is_held_down_stays_down() {
 async fn flipped_byte_changes_one_value_undetected_by_etcd() {
     for version in [V34, V35] {
         let lab = Lab::start(spec(Size::One, version)).await.unwrap();
-        let client = lab.client_urls()[&name(0)].clone();
-        for value in ["YQ==", "YmFy"] {
-            let put = format!(r#"{{"key":"Zm9v","value":"{value}"}}"#);
-            gateway::post(&client, "/v3/kv/put", &put).await.unwrap();
+        let url = &lab.client_urls()[&name(0)];
+        for value in ["a", "bar"] {
+            let writer = client(url);
+            writer
+                .put(b"foo", value.as_bytes(), None, TIMEOUT)
+                .await
+                .unwrap();
         }
         lab.flip_byte(&name(0)).await.unwrap();
         assert!(get(&lab, 0, "/health").await.contains("true"));
-        let answer = gateway::post(&client, "/v3/kv/range", r#"{"key":"Zm9v"}"#)
-            .await
-            .unwrap();
-        // "bar" became "bas".
-        assert!(answer.contains(r#""value":"YmFz""#), "{answer}");
+        let (found, _) = client(url).get(b"foo", true, TIMEOUT).await.unwrap();
+        assert_eq!(found.unwrap().value, b"bas");
         assert_eq!(lab.processes()[&name(0)], running(1, version));
     }
 }
@@ -331,24 +328,16 @@ async fn flipped_byte_changes_one_value_undetected_by_etcd() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_byte_makes_one_member_differ_from_the_others() {
     let lab = Lab::start(spec(Size::Three, V34)).await.unwrap();
-    let clients = lab.client_urls();
-    let put = r#"{"key":"Zm9v","value":"YmFy"}"#;
-    gateway::post(&clients[&name(0)], "/v3/kv/put", put)
-        .await
-        .unwrap();
+    let urls = lab.client_urls();
+    let [writer, reader] = [0, 1].map(|member| client(&urls[&name(member)]));
+    let revision = writer.put(b"foo", b"bar", None, TIMEOUT).await.unwrap();
     // The member may not have applied the write yet. A linearizable read waits until it has.
-    gateway::post(&clients[&name(1)], "/v3/kv/range", r#"{"key":"Zm9v"}"#)
-        .await
-        .unwrap();
+    reader.get(b"foo", true, TIMEOUT).await.unwrap();
     lab.flip_byte(&name(1)).await.unwrap();
     assert!(get(&lab, 1, "/health").await.contains("true"));
     let mut hashes = Vec::new();
-    for client in clients.values() {
-        let hash_kv = gateway::post(client, "/v3/maintenance/hash", r#"{"revision":"2"}"#).await;
-        let answer = hash_kv.unwrap();
-        let (_, body) = answer.split_once("\r\n\r\n").unwrap();
-        let body: serde_json::Value = serde_json::from_str(body).unwrap();
-        hashes.push(body["hash"].as_u64().unwrap());
+    for url in urls.values() {
+        hashes.push(client(url).hash_kv(revision, TIMEOUT).await.unwrap().hash);
     }
     assert_eq!(hashes[0], hashes[2]);
     assert_ne!(hashes[0], hashes[1]);
@@ -358,14 +347,14 @@ async fn a_flipped_byte_makes_one_member_differ_from_the_others() {
 async fn a_stray_learner_is_not_among_the_members() {
     let lab = Lab::start(spec(Size::One, V34)).await.unwrap();
     let new = lab.new_member("stray".into()).unwrap();
-    let stray = new.client();
-    let add = format!(r#"{{"peerURLs":["{}"],"isLearner":true}}"#, new.peer_url());
-    let client = &lab.client_urls()[&name(0)];
-    gateway::post(client, "/v3/cluster/member/add", &add)
+    let founder = client(&lab.client_urls()[&name(0)]);
+    founder
+        .member_add_learner(&[new.peer_url()], TIMEOUT)
         .await
         .unwrap();
     lab.add_member_process(new).unwrap();
-    let version = until(|| async { probe::get(stray, "/version").await.ok() }).await;
+    let stray = lab.client_socket(&"stray".into());
+    let version = until(|| async { probe::get(&stray, "/version").await.ok() }).await;
     assert!(version.contains("3.4.34"), "{version}");
     assert_eq!(lab.processes().into_keys().collect::<Vec<_>>(), [name(0)]);
     let pids = lab.pids();
@@ -459,59 +448,6 @@ async fn nothing_outlives_a_parent_that_is_killed() {
     assert_eq!(labs(), 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn no_other_rehearsal_takes_the_port_of_a_member_that_is_down() {
-    let lab = Lab::start(spec(Size::One, V34)).await.unwrap();
-    let url = &lab.client_urls()[&name(0)];
-    let port: u16 = url.rsplit(':').next().unwrap().parse().unwrap();
-    lab.hold_down(&name(0)).await.unwrap();
-    drop(TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap());
-    assert!(super::ports::bind(port).is_err());
-}
-
-fn taken() -> (TcpListener, u16) {
-    let other = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let port = other.local_addr().unwrap().port();
-    (other, port)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn port_conflict_is_retried_and_eventually_reported() {
-    let (_other, port) = taken();
-    // Using the same socket twice simulates another process taking the port after it was picked.
-    let clash =
-        |listener: &TcpListener| ReservedPorts::of(listener.try_clone().unwrap(), taken().0);
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let once = |attempt| {
-        if attempt == 1 {
-            Ok(clash(&listener))
-        } else {
-            ReservedPorts::pick()
-        }
-    };
-    let lab = Lab::start_on(spec(Size::One, V34), None, once)
-        .await
-        .unwrap();
-    assert_ne!(
-        lab.client_urls()[&name(0)],
-        format!("http://127.0.0.1:{port}")
-    );
-    drop(lab);
-
-    let error = Lab::start_on(spec(Size::One, V35), None, |_| Ok(clash(&listener)))
-        .await
-        .unwrap_err();
-    let LabError::PortTaken { times, .. } = &error else {
-        panic!("{error}");
-    };
-    assert!(*times > 1);
-    let text = error.to_string();
-    assert!(
-        text.starts_with("etcd-0: another process took its port"),
-        "{text}"
-    );
-}
-
 #[tokio::test]
 async fn directory_creation_error_names_the_path() {
     for parent in ["/nonexistent/place", "/proc", "/etc/hostname"] {
@@ -538,24 +474,4 @@ async fn broken_initial_version_is_reported_with_its_output() {
         error.starts_with("etcd-0 exited at startup: ") && error.contains("bad-image"),
         "{error}"
     );
-}
-
-/// etcd's JSON gateway, so that these tests need no client.
-pub(super) mod gateway {
-    use super::*;
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpStream;
-
-    pub(crate) async fn post(url: &str, path: &str, body: &str) -> std::io::Result<String> {
-        let at = address(url);
-        let mut stream = TcpStream::connect(at).await?;
-        let length = body.len();
-        let request =
-            format!("POST {path} HTTP/1.0\r\nHost: {at}\r\nContent-Length: {length}\r\n\r\n{body}");
-        stream.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        assert!(answer.contains(" 200 OK"), "{answer}");
-        Ok(answer)
-    }
 }

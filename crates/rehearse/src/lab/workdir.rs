@@ -1,9 +1,16 @@
 //! The lab's temporary directory. It is removed with the lab or, if druid was killed, by the next lab in the same
 //! parent directory.
+//!
+//! Only its owner can enter the directory. That protects the databases, snapshots, logs and sockets in it, whatever their
+//! own modes are.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io;
-use std::path::Path;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process;
 
 use tempfile::TempDir;
 
@@ -15,6 +22,8 @@ const LOCK: &str = "lock";
 #[derive(Debug)]
 pub(crate) struct WorkDir {
     dir: TempDir,
+    /// The open directory, for [`Self::socket_path`].
+    handle: File,
     _lock: File,
 }
 
@@ -22,17 +31,38 @@ impl WorkDir {
     /// Creates a directory and removes those left by killed labs.
     pub(crate) fn new(parent: &Path) -> io::Result<Self> {
         sweep(parent);
-        let dir = tempfile::Builder::new().prefix(PREFIX).tempdir_in(parent)?;
+        let dir = tempfile::Builder::new()
+            .prefix(PREFIX)
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(parent)?;
+        let handle = File::open(dir.path())?;
+
         // Lock before renaming, so that the file is never visible unlocked.
         let unnamed = dir.path().join("lock.new");
         let lock = File::create_new(&unnamed)?;
         lock.lock()?;
         fs::rename(unnamed, dir.path().join(LOCK))?;
-        Ok(Self { dir, _lock: lock })
+        Ok(Self {
+            dir,
+            handle,
+            _lock: lock,
+        })
     }
 
     pub(crate) fn path(&self) -> &Path {
         self.dir.path()
+    }
+
+    /// Returns a path with which druid and its child processes can connect to a socket in the directory.
+    pub(crate) fn socket_path(&self, name: &str) -> PathBuf {
+        let path = self.path().join(name);
+        if SocketAddr::from_pathname(&path).is_ok() {
+            return path;
+        }
+
+        // A socket address has only 108 bytes, so a longer path is abbreviated with the directory's descriptor.
+        let descriptor = self.handle.as_raw_fd();
+        format!("/proc/{}/fd/{descriptor}/{name}", process::id()).into()
     }
 
     /// Keeps the directory permanently.

@@ -431,7 +431,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::report::tests::small;
+    use crate::report::tests::{small, source};
 
     const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/report.html");
 
@@ -449,26 +449,6 @@ mod tests {
         let page = render(&report);
         for text in ["AuthEnabled", "etcdctl auth disable", "verdict odd"] {
             assert!(page.contains(text), "{text}");
-        }
-    }
-
-    fn source() -> crate::logic::report::Source {
-        crate::logic::report::Source {
-            store: "/backups".to_owned(),
-            base: "v2/Full-00000000-00000101-1795355041.gz".to_owned(),
-            deltas: 1,
-            revision: 102,
-            keys: 101,
-            database_bytes: 36_864,
-            bytes_in_use: 32_768,
-            restored_bytes: 32_768,
-            restore_ms: 6,
-            survived: crate::logic::report::Survived {
-                keys: 100,
-                sha256: "00".to_owned(),
-                checks: 3,
-                same: Some(true),
-            },
         }
     }
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use druid_upgrade::etcd::cluster::SnapshotWork;
 
 use super::super::cluster::{Lab, Size};
-use super::super::tests::{V34, V35, gateway, spec, until};
+use super::super::tests::{TIMEOUT, V34, V35, client, spec, until};
 use super::*;
 
 async fn settled(snapshots: &Snapshots, name: &str) -> SnapshotWork {
@@ -23,10 +23,6 @@ async fn take(snapshots: &Snapshots, name: &str, of: Result<Client, String>) -> 
     });
     snapshots.take(name, std::future::ready(source.map_err(Into::into)));
     settled(snapshots, name).await
-}
-
-fn client(url: &str) -> Client {
-    Client::new(url.parse().unwrap(), None).unwrap()
 }
 
 /// Lists the files under a directory.
@@ -49,7 +45,8 @@ async fn snapshot_is_taken_once_and_verification_detects_corruption() {
         let lab = Lab::start(spec(Size::One, version)).await.unwrap();
         let url = lab.client_urls().into_values().next().unwrap();
         for _ in 0..3 {
-            gateway::post(&url, "/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#)
+            client(&url)
+                .put(b"foo", b"bar", None, TIMEOUT)
                 .await
                 .unwrap();
         }

@@ -23,7 +23,7 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use crate::lab::cluster::{Lab, Size, Spec};
-use crate::lab::tests::{V34, spec};
+use crate::lab::tests::{V34, client, spec};
 
 const DEADLINE: Duration = Duration::from_secs(2);
 const MIB: u64 = 1 << 20;
@@ -100,11 +100,8 @@ impl Platform for LabPlatform {
 impl LabPlatform {
     async fn start(spec: Spec) -> Self {
         let lab = Lab::start(spec).await.unwrap();
-        let client = |(name, url): (MemberName, String)| {
-            let client = Client::new(url.parse().unwrap(), None).unwrap();
-            (name, client)
-        };
-        let clients = lab.client_urls().into_iter().map(client).collect();
+        let urls = lab.client_urls().into_iter();
+        let clients = urls.map(|(name, url)| (name, client(&url))).collect();
         Self {
             lab,
             clients,

@@ -21,7 +21,6 @@ const ADDRESSES_AND_PATHS: [&str; 7] = [
 
 fn rehearsal_spec(members: Size) -> Spec {
     Spec {
-        settings: EtcdSettings::DEFAULT,
         stop_mode: StopMode::Graceful,
         ..spec(members, V34)
     }

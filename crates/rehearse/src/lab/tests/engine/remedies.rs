@@ -5,7 +5,8 @@
 
 use std::fmt::Debug;
 
-use druid_common::web::HttpClient;
+use druid_etcd::Login;
+use druid_sidecar_core::auth::AuthStep;
 use druid_upgrade::WaitReason;
 use druid_upgrade::etcd::cluster::{MAX_RAFT_LAG, Process, Status};
 use druid_upgrade::etcd::version::Version;
@@ -139,31 +140,15 @@ impl Upgrade {
         self.platform.lab.shutdown().await;
     }
 
-    /// Calls etcd's JSON gateway, for requests that the product's client never sends.
-    async fn gateway(&self, path: &str, token: Option<&str>, body: Value) -> Value {
-        let url = &self.platform.lab.client_urls()[&self.member(0)];
-        let mut request = http::Request::post(format!("{url}/v3/{path}"));
-        if let Some(token) = token {
-            request = request.header("Authorization", token);
-        }
-        let request = request.body(body.to_string().into()).unwrap();
-        let answer = HttpClient::plain()
-            .unwrap()
-            .send(request, TIMEOUT)
-            .await
-            .unwrap();
-        assert!(answer.status.is_success(), "{}", answer.text());
-        serde_json::from_slice(&answer.body).unwrap()
-    }
-
     /// Raises the alarm that etcd's periodic corruption check raises.
     async fn raise_corrupt_alarm(&self, member: &MemberName) {
         let id = eventually(async || self.platform.client(member).status(DEADLINE).await)
             .await
             .id;
-        let alarm =
-            json!({ "action": "ACTIVATE", "memberID": id.0.to_string(), "alarm": "CORRUPT" });
-        self.gateway("maintenance/alarm", None, alarm).await;
+        self.client()
+            .alarm_raise_corrupt(id, TIMEOUT)
+            .await
+            .unwrap();
     }
 
     /// `etcdctl alarm disarm`.
@@ -171,8 +156,12 @@ impl Upgrade {
         for Alarm { member, kind } in
             eventually(async || self.client().alarms(DEADLINE).await).await
         {
-            let alarm = json!({ "action": "DEACTIVATE", "memberID": member.0.to_string(), "alarm": kind.to_string() });
-            self.gateway("maintenance/alarm", None, alarm).await;
+            let disarmed = if kind == AlarmKind::Corrupt {
+                self.client().alarm_disarm_corrupt(member, TIMEOUT).await
+            } else {
+                self.client().alarm_disarm(member, TIMEOUT).await
+            };
+            disarmed.unwrap();
         }
     }
 
@@ -316,11 +305,9 @@ async fn auth_enabled(upgrade: &mut Upgrade) {
     upgrade
         .expect("AuthEnabled", &["etcdctl auth disable"])
         .await;
-    let root = json!({ "name": "root", "password": "secret" });
-    let login = upgrade.gateway("auth/authenticate", None, root).await;
-    upgrade
-        .gateway("auth/disable", login["token"].as_str(), json!({}))
-        .await;
+    let login = Login::new("root".to_owned(), "secret".to_owned());
+    let root = upgrade.client().clone().with_login(Some(&login));
+    root.change_auth(AuthStep::Disable, TIMEOUT).await.unwrap();
     upgrade.expect_allowed().await;
 }
 
@@ -386,8 +373,8 @@ async fn quota_and_authentication_refusals_end_with_their_remedies() {
     upgrade.platform.lab.hold_down(&member).await.unwrap();
     upgrade.platform.lab.release(&member).await.unwrap();
     // A client caches the quota. The operator also drops its clients while an upgrade is refused.
-    let url = upgrade.platform.lab.client_urls()[&member].parse().unwrap();
-    upgrade.platform.clients[0].1 = Client::new(url, None).unwrap();
+    let url = upgrade.platform.lab.client_urls()[&member].clone();
+    upgrade.platform.clients[0].1 = client(&url);
     upgrade.expect_allowed().await;
     upgrade.finish().await;
 }
