@@ -251,13 +251,19 @@ fn invalid_field(field: &'static str, text: &str, example: &'static str) -> Unsu
     }
 }
 
-/// Returns whether the task's status has `result`. The warning may be missing, because an older CRD prunes it.
+/// Returns whether the task's status has `result`, apart from the fields that an older CRD prunes.
 fn is_recorded(cluster: &RecoveryCluster<'_>, result: &TaskResult) -> bool {
+    without_newer_fields(cluster.result) == without_newer_fields(result)
+}
+
+fn without_newer_fields(result: &TaskResult) -> TaskResult {
     let mut pruned = result.clone();
     if let Some(restore) = &mut pruned.restore {
         restore.warning = None;
+        restore.last_write_late = None;
+        restore.next_write_late = None;
     }
-    cluster.result == result || *cluster.result == pruned
+    pruned
 }
 
 /// A seed on the later version would raise the cluster version, and the other members could not join it.

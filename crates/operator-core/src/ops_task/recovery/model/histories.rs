@@ -75,6 +75,29 @@ fn restore_of_any_size_survives_operator_restarts_and_names_its_undo() {
 }
 
 #[test]
+fn restore_continues_if_an_older_crd_prunes_the_mark_of_a_late_write() {
+    let wanted = restore(json!({"revision": 50})).unwrap();
+    let late = Point {
+        before_is_late: true,
+        ..point(50)
+    };
+    let mut model = ModelState {
+        backup: Backup::Tested(late, None),
+        ..serving(&[data(1, 1, 60)])
+    };
+
+    let Ok(RecoveryStep::Record(mut result)) = model.next(&wanted, true) else {
+        panic!("the point is not recorded");
+    };
+    let recorded = result.restore.as_mut().unwrap();
+    assert_eq!(recorded.last_write_late.take(), Some(true));
+    model.result = *result;
+
+    let next = model.next(&wanted, true);
+    assert!(matches!(next, Ok(RecoveryStep::Instruct(_))), "{next:?}");
+}
+
+#[test]
 fn end_of_the_own_timeline_includes_the_writes_after_admission() {
     let mut model = serving(&[data(2, 9, 90)]);
     model.run(&restore(json!({"timeline": "1"})).unwrap(), 0);
