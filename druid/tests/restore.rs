@@ -285,7 +285,7 @@ fn initialize_restores_a_member_without_data_and_leaves_one_that_has_it() {
     assert!(tree(&workdir.path("volume/data")) == restored);
 
     // The accepted restore has started a timeline that is intact.
-    std::fs::remove_dir_all(workdir.path("volume/data")).unwrap();
+    fs::remove_dir_all(workdir.path("volume/data")).unwrap();
     let output = initialize();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
 }

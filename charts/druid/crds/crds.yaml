@@ -4082,6 +4082,11 @@ spec:
                           a failure.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
+                      restoreUsers:
+                        description: |-
+                          Whether users, roles and passwords also return to their earlier state, which is that of the full snapshot before the
+                          target. By default, the newest ones are kept.
+                        type: boolean
                       revision:
                         description: Last revision to restore. Mutually exclusive with `time`.
                         format: int64
@@ -4390,9 +4395,19 @@ spec:
                       lastWrite:
                         description: Time of the last restored write, if the backups record it.
                         type: string
+                      lastWriteLate:
+                        description: >-
+                          True if the backup received that write late, so that it is older than
+                          `lastWrite`.
+                        type: boolean
                       nextWrite:
                         description: Time of the first write that is rolled back, if the backups record it.
                         type: string
+                      nextWriteLate:
+                        description: >-
+                          True if the backup received that write late, so that it is older than
+                          `nextWrite`.
+                        type: boolean
                       previousRevision:
                         description: Last revision before the restore.
                         format: int64
@@ -4413,7 +4428,9 @@ spec:
                           data older than all backups.
                         type: string
                       warning:
-                        description: "Why the restored state may not be the requested one: lost users or authentication, a gap, or wrong clocks."
+                        description: >-
+                          What to check after the restore, such as dropped users, or a target after the
+                          last backup.
                         type: string
                     required:
                     - etcd
