@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use druid_api::names::ACCEPT_LOSS;
 use druid_backup_core::restorable::Loss;
 use druid_util::lines::{MAX_ERROR_CHARS, excerpt};
 use jiff::Timestamp;
@@ -16,6 +15,8 @@ use serde_json::{Value, json};
 
 /// The annotation whose value `true` stands for [`DataPolicy::Disposable`].
 pub const DISPOSABLE: &str = "druid.gardener.cloud/disposable";
+/// The annotation that names the accepted loss, as on the Etcd.
+pub const ACCEPT_LOSS: &str = "druid.gardener.cloud/accept-loss";
 /// The annotation that contains the last [`LossReport`].
 pub const REPORT: &str = "druid.gardener.cloud/data-loss";
 

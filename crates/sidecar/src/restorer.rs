@@ -15,7 +15,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_api::names::ACCEPT_LOSS;
 use druid_backup::meter::Meter;
 use druid_backup::restore::database::Replayed;
 use druid_backup::restore::fork::{self, Fork, ForkError};
@@ -31,6 +30,7 @@ use druid_etcd::data_dir::{DataDir, DataDirError, StagedDataDir};
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::{Identity, IdentityError, InitialCluster};
 use druid_sidecar_core::backup_report::RestoreReport;
+use druid_sidecar_core::data_loss::ACCEPT_LOSS;
 use druid_sidecar_core::recovery::test_restore::RestoreTarget;
 use druid_store::StoreError;
 use druid_store::location::Location;
