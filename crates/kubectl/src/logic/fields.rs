@@ -35,7 +35,10 @@ fn wrap(value: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in value.split_whitespace() {
         match lines.last_mut() {
-            Some(line) if line.chars().count() + word.chars().count() < VALUE_WIDTH => {
+            Some(line)
+                if ends_inside_command(line)
+                    || line.chars().count() + word.chars().count() < VALUE_WIDTH =>
+            {
                 line.push(' ');
                 line.push_str(word);
             }
@@ -43,4 +46,23 @@ fn wrap(value: &str) -> Vec<String> {
         }
     }
     lines
+}
+
+/// A `kubectl` command in backticks stays on one line, so that it can be pasted.
+fn ends_inside_command(line: &str) -> bool {
+    line.rsplit_once('`')
+        .is_some_and(|(_, last)| last.starts_with("kubectl"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_is_not_wrapped() {
+        let command = format!("`kubectl annotate etcd main {}`;", "--flag ".repeat(20));
+        let lines = wrap(&format!("to accept the loss, run {command} and wait"));
+        assert!(lines[0].ends_with(&command), "{lines:?}");
+        assert_eq!(lines[1..], ["and wait"]);
+    }
 }

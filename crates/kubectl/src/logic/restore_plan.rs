@@ -328,6 +328,10 @@ impl Plan {
                 self.restored_size = Some(size.bytes);
                 self.estimate = Answered::Known(Estimate::of_test_restore(size));
                 self.warnings.extend(tested.warning.clone());
+                if let Some(loss) = &tested.loss {
+                    let blocker = format!("a restore is refused until you accept a loss: {loss}");
+                    self.blockers.push(blocker);
+                }
             }
             Some(Err(NotRestorable::Corrupt(why))) => {
                 self.revision = Answered::Unknown("the test restore failed".to_owned());

@@ -361,3 +361,16 @@ fn test_restore_quota_and_volume_override_a_complete_listing() {
         );
     }
 }
+
+#[test]
+fn backup_that_lacks_keys_is_a_blocker() {
+    let loss = json!({"id": "Full-00000000-00000007-1", "description": "keys are missing"});
+    let tested = json!({"point": {"timeline": "1", "revision": 7}, "bytes": 1, "loss": loss});
+    let mut seen = seen(StoreReport::Listed(read(&reported(&DELTAS, SIZE))));
+    seen.check.tested = Some(restore_check(200, tested.to_string().as_bytes()));
+
+    let created = plan(&seen, now());
+
+    assert_eq!(created.verdict, Restorability::Action);
+    assert!(created.text(now()).to_string().contains("keys are missing"));
+}
