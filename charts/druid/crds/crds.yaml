@@ -4084,8 +4084,8 @@ spec:
                         type: string
                       restoreUsers:
                         description: |-
-                          Whether users, roles and passwords also return to their earlier state, which is that of the full snapshot before the
-                          target. By default, the newest ones are kept.
+                          Whether users, roles and passwords also return to their earlier state, which is that of the last full snapshot up to
+                          the restored revision. By default, the newest ones are kept.
                         type: boolean
                       revision:
                         description: Last revision to restore. Mutually exclusive with `time`.

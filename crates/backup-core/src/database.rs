@@ -1,6 +1,6 @@
 //! Reads, validates and copies the rows of an etcd database.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
 use druid_etcd_format::Revision;
@@ -185,6 +185,19 @@ pub fn consistent_index<S: ReadAt>(source: S) -> Result<u64, CopyError<S::Error,
         .get(meta::CONSISTENT_INDEX)
         .and_then(|it| it.first_chunk());
     Ok(index.map_or(0, |it| u64::from_be_bytes(*it)))
+}
+
+/// The IDs of a cluster's members, as bucket `members` spells them.
+pub type MemberIds = BTreeSet<Vec<u8>>;
+
+/// Returns the members in a database. A compacted snapshot has none.
+pub fn member_ids<S: ReadAt>(source: S) -> Result<MemberIds, CopyError<S::Error, Infallible>> {
+    let mut ids = MemberIds::new();
+    open(source)?.rows(bucket::MEMBERS, |row: Row<'_>| {
+        ids.insert(row.key.to_vec());
+        Ok::<(), CopyError<_, _>>(())
+    })?;
+    Ok(ids)
 }
 
 pub(super) fn write<K: Sink>(name: &[u8], rows: &Rows, sink: &mut K) -> Result<(), K::Error> {

@@ -56,7 +56,9 @@ pub use loss::{DataLoss, InvalidLossId, Loss, LossId};
 pub use prediction::{BackupCoverage, coverage_by_name, pending_comparison, predict};
 pub use ranges::restorable_ranges;
 pub use refusal::Refusal;
-pub use users::{BackedUpUsers, FoundUsers, UserSelection, later_full_snapshots};
+pub use users::{
+    BackedUpUsers, FoundUsers, UserSelection, disabled_authentication, later_full_snapshots,
+};
 
 /// Which full snapshot to restore from.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 
 use druid_backup::restore::database::RestoreError;
 use druid_backup::restore::read::ReadError;
+use druid_backup_core::names::Name;
 use druid_backup_core::restorable::Refusal;
 use druid_backup_core::snapshotter::Denial;
 use druid_backup_core::timeline::{SelectError, TimelineId};
@@ -70,17 +71,27 @@ pub(crate) enum BackupDamage {
     #[error(transparent)]
     Refused(Refusal),
     /// The backup is restorable only up to `revision`.
-    #[error("{PARTIAL}{revision}: {lost}")]
+    #[error(
+        "{PARTIAL}{revision}: {}; to restore that much, run kubectl druid restore with --to-revision {revision}",
+        lost.pending_loss()
+    )]
     Partial {
         revision: Revision,
         lost: Box<Refusal>,
     },
+    /// A change of users creates no revision, so the revision for a time can lead to a full snapshot after that change.
+    #[error(
+        "the users and roles would be those of {snapshot}, which was taken after the target; instead of the time, specify a \
+         revision below {}",
+        snapshot.last()
+    )]
+    LaterUsers { snapshot: Name },
 }
 
 impl BackupDamage {
     pub(crate) fn defect(&self) -> BackupDefect {
         match self {
-            Self::Timeline(_) => BackupDefect::Corrupt,
+            Self::Timeline(_) | Self::LaterUsers { .. } => BackupDefect::Corrupt,
             Self::Refused(refusal) => BackupDefect::from_refusal(refusal),
             Self::Partial { revision, .. } => BackupDefect::Partial {
                 revision: revision.get(),

@@ -169,6 +169,15 @@ impl Verifier {
                 .map_err(BackupDamage::Refused)?;
 
             let chain = &replayed.chain;
+            if wanted.restores_users
+                && wanted
+                    .time
+                    .is_some_and(|time| listing.date(&chain.base) > time)
+            {
+                let snapshot = chain.base.key.name.clone();
+                return Err(BackupDamage::LaterUsers { snapshot }.into());
+            }
+
             let newest = chain.deltas.last().map_or(&chain.base, |it| &it.object);
             let tasks = listing
                 .timelines()

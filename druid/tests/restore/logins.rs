@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use test_support::etcd::{Cluster, Node, Release};
 use test_support::etcd_gateway as gateway;
 use test_support::snapshotter::{Live, restored_with_defaults};
-use test_support::workdir::{Workdir, druid, files, json, stderr, succeed};
+use test_support::workdir::{Workdir, druid, files, json, refused, stderr, succeed};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -211,5 +211,7 @@ async fn earlier_revision_has_the_newest_password_unless_a_base_is_named() {
         .arg(base.unwrap())
         .arg("--data-dir")
         .arg(&live.etcd.nodes[0].data);
+    refused(&mut older, "authentication was enabled after");
+    older.arg("--accept-loss");
     assert_eq!(stderr(&succeed(&mut older)).matches(WARNING).count(), 1);
 }

@@ -27,8 +27,8 @@ pub struct RestoreConfig {
     /// Timeline to restore, as `druid inspect` lists it. Without `revision` and `time`, its latest revision is
     /// restored. Default: the timeline that the Etcd was on at that revision or time.
     pub timeline: Option<String>,
-    /// Whether users, roles and passwords also return to their earlier state, which is that of the full snapshot before the
-    /// target. By default, the newest ones are kept.
+    /// Whether users, roles and passwords also return to their earlier state, which is that of the last full snapshot up to
+    /// the restored revision. By default, the newest ones are kept.
     pub restore_users: Option<bool>,
     #[serde(flatten)]
     pub timeouts: RecoveryTimeouts,

@@ -45,7 +45,7 @@ pub enum TimeWarning {
 /// The refusal of a time at which any of several revisions may have been the latest.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "{warning}; the nearest candidates are revisions {earliest} to {latest}: restore one with --timeline {} --to-revision {}",
+    "{warning}; the nearest candidates are revisions {earliest} to {latest}: instead of the time, specify one, as in --timeline {} --to-revision {}",
     found.timeline,
     found.revision
 )]
@@ -129,6 +129,9 @@ impl TimeWarning {
             .snapshots()
             .any(|snapshot| snapshot.last_revision() > restored)
         {
+            if boundary.is_proven_idle(known) {
+                return None;
+            }
             return Some(Self::NoTimestamps { last: restored });
         }
 
@@ -212,6 +215,17 @@ impl<'a> Boundary<'a> {
             && self
                 .earliest_date_among(self.listing.bases())
                 .is_some_and(|date| date.as_second() == self.target.as_second())
+    }
+
+    /// Returns whether etcd still had the restored revision after the target. A snapshot compaction gives an old revision a new
+    /// date too, but its result has no history.
+    fn is_proven_idle(&self, known: &ReadSoFar) -> bool {
+        self.listing.bases().any(|full| {
+            known.actual_revisions.get(&full.key) == Some(&self.restored)
+                && known.compaction_revision(full) < self.restored
+                && self.listing.date(full) >= self.target
+                && !self.contradicts_store_clock(full)
+        })
     }
 
     /// Returns whether other evidence than its name shows that `before` has no write from after the target.

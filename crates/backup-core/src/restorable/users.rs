@@ -4,7 +4,8 @@
 //! therefore revives no revoked password, and does not disable authentication, unless the user asks for that.
 //!
 //! No delta records a change of users, so there are two sources. Each change causes a full snapshot, and the data that the
-//! restore replaces can have a change that no snapshot has yet. etcd's auth revision shows which source is newer.
+//! restore replaces can have a change that no snapshot has yet. etcd's auth revision shows which source is newer,
+//! provided that both belong to one cluster.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +13,7 @@ use druid_etcd_format::Revision;
 
 use super::{DataLoss, LossId};
 use crate::auth::{AuthState, AuthTables};
+use crate::database::MemberIds;
 use crate::listing::{Listing, Object};
 use crate::names::Key;
 use crate::timeline::TimelineId;
@@ -27,7 +29,7 @@ fn timelines_with_users(listing: &Listing) -> Vec<TimelineId> {
         let mut lineage = timelines.lineage(current);
         lineage.any(|timeline| ancestors.contains(&timeline.id))
     };
-    match timelines.default_for(None) {
+    match timelines.default_for(listing.timeline().writer()) {
         Ok(current) if current > restored && is_same_cluster(current) => vec![current, restored],
         Ok(_) | Err(_) => vec![restored],
     }
@@ -44,12 +46,15 @@ pub fn later_full_snapshots(listing: &Listing, base: &Key) -> Vec<Object> {
     snapshots
 }
 
-/// The users of a database.
+/// The users of the data that a restore replaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundUsers {
     pub tables: AuthTables,
     /// The revision of the keys in that database.
     pub revision: Revision,
+    pub members: MemberIds,
+    /// Whether a restore has created the data, which gave it new members.
+    pub is_restored: bool,
 }
 
 /// What the full snapshots show about the users.
@@ -61,6 +66,8 @@ pub struct BackedUpUsers {
     pub state: Option<AuthState>,
     /// The newest of the later full snapshots whose users are corrupt, but whose state is known.
     pub unreadable: Option<(Key, AuthState)>,
+    /// The members in the base. Empty if they are unknown.
+    pub members: MemberIds,
 }
 
 /// Where the users of a restored cluster come from.
@@ -87,7 +94,8 @@ impl BackedUpUsers {
                 id: LossId::of_snapshot(&restored.name),
                 description: format!(
                     "the replaced data has newer users, roles or passwords than the backups, but several members can \
-                     get only the older ones of {restored}"
+                     get only the older ones of {restored} (to keep the newer ones, restore each member from a copy of \
+                     this member/snap/db, with --skip-hash-check)"
                 ),
             }));
         }
@@ -120,17 +128,49 @@ impl BackedUpUsers {
             return false;
         }
 
+        // The data may belong to another cluster after all, so it can enable authentication, but never disable it.
+        if state.is_enabled() != newest_state.is_enabled() {
+            return state.is_enabled();
+        }
+
         // A restore of older users lowers the auth revision, so a volume that has missed that restore only looks newer.
         let is_outdated = replaced.revision < newest.name.last();
-        let keeps_authentication = state.is_enabled() && !newest_state.is_enabled();
-        !is_outdated || keeps_authentication
+        !is_outdated && !self.is_other_cluster(replaced)
     }
+
+    fn is_other_cluster(&self, replaced: &FoundUsers) -> bool {
+        !replaced.is_restored
+            && !self.members.is_empty()
+            && self.members.is_disjoint(&replaced.members)
+    }
+}
+
+/// Returns the loss if the user has named a base that would disable the authentication of the `newest` users. A user
+/// also names a base only to avoid a damaged snapshot, so that is no request to open the cluster.
+pub fn disabled_authentication(
+    base: &Key,
+    of_base: Option<AuthState>,
+    newest: Option<AuthState>,
+) -> Option<DataLoss> {
+    let is_enabled = |state: Option<AuthState>| state.is_some_and(AuthState::is_enabled);
+    if is_enabled(of_base) || !is_enabled(newest) {
+        return None;
+    }
+    Some(DataLoss {
+        id: LossId::of_snapshot(&base.name),
+        description: format!(
+            "authentication was enabled after {base}, whose users and roles would disable it"
+        ),
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::names::Prefix;
+    use crate::timeline::Timeline;
 
     const OLD: &str = "v2/Full-00000000-00000010-1000";
     const NEW: &str = "v2/Full-00000000-00000020-2000";
@@ -151,6 +191,7 @@ mod tests {
             snapshot: key(OLD),
             state: Some(state),
             unreadable: unreadable.map(|state| (key(NEW), state)),
+            members: [b"a".to_vec(), b"b".to_vec()].into(),
         }
     }
 
@@ -161,6 +202,8 @@ mod tests {
                 ..AuthTables::empty()
             },
             revision: Revision::new(revision).unwrap(),
+            members: [b"b".to_vec(), b"c".to_vec()].into(),
+            is_restored: false,
         }
     }
 
@@ -176,7 +219,7 @@ mod tests {
         for (stored, local, revision, is_used) in [
             (state(5, true), state(6, true), 10, true),
             (state(5, false), state(5, true), 10, true),
-            (state(5, true), state(6, false), 10, true),
+            (state(5, true), state(6, false), 10, false),
             (state(5, true), state(5, true), 30, false),
             (state(5, true), state(1, false), 30, false),
             // The volume is outdated.
@@ -194,6 +237,27 @@ mod tests {
     }
 
     #[test]
+    fn data_of_another_cluster_provides_users_only_to_keep_authentication_enabled() {
+        for (stored, is_restored, is_used) in [
+            (state(5, true), false, false),
+            (state(5, true), true, true),
+            (state(1, false), false, true),
+        ] {
+            let other = FoundUsers {
+                members: [b"x".to_vec()].into(),
+                is_restored,
+                ..replaced(state(16, true), 30)
+            };
+            let selection = backed_up(stored, None).select(Some(&other), 1);
+            assert_eq!(
+                selection == UserSelection::Replaced,
+                is_used,
+                "{stored:?} {is_restored}"
+            );
+        }
+    }
+
+    #[test]
     fn unreadable_users_are_a_loss_if_they_differ_and_have_no_other_copy() {
         let (older, newer) = (state(5, true), state(6, true));
         let changed = backed_up(older, Some(newer));
@@ -205,6 +269,36 @@ mod tests {
         }
         let copy = replaced(newer, 30);
         assert_eq!(changed.select(Some(&copy), 1), UserSelection::Replaced);
+    }
+
+    #[test]
+    fn only_a_later_timeline_of_the_same_cluster_provides_users() {
+        const LATER: &str = "timelines/2/Full-00000000-00000020-2000";
+        let timeline = |record_key: &str, record| {
+            let mut timeline = Timeline::from_record_key(&Prefix::default(), record_key).unwrap();
+            timeline.record = Some(serde_json::from_value(record).unwrap());
+            timeline
+        };
+
+        for (parent, writer, is_used) in [
+            (Some("1"), "n/own", true),
+            (None, "n/own", false),
+            (Some("1"), "n/copy", false),
+        ] {
+            let first =
+                json!({"reason": "Initial", "created": "1970-01-01T00:15:00Z", "writer": "n/own"});
+            let second = json!({"reason": "Diverged", "parent": parent, "created": "1970-01-01T00:30:00Z", "writer": writer});
+            let listing = Listing::read(&Prefix::default(), [(OLD, Some(1)), (LATER, Some(1))])
+                .with_timelines([
+                    timeline("timelines/1.from-1.json", first),
+                    timeline("timelines/2.json", second),
+                ])
+                .on(TimelineId::INITIAL);
+
+            let later = later_full_snapshots(&listing, &key(OLD));
+
+            assert_eq!(later.len(), usize::from(is_used), "{parent:?} {writer}");
+        }
     }
 
     #[test]

@@ -113,7 +113,9 @@ async fn restored(args: Args) -> Result<Report, Error> {
                 Loss::Refused
             },
             users: if args.base.is_some() {
-                Users::OfBase
+                Users::OfNamedBase {
+                    replaced: Some(&dir),
+                }
             } else {
                 Users::Newest {
                     replaced: Some(&dir),

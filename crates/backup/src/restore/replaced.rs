@@ -1,6 +1,8 @@
 //! Compares a restore with the data that it replaces. That data is often missing or corrupt, which never fails a restore.
 
 use druid_backup_core::auth::{AuthLoss, AuthTables};
+use druid_backup_core::database::member_ids;
+use druid_backup_core::origin::Origin;
 use druid_backup_core::raft_index::is_raised;
 use druid_backup_core::restorable::FoundUsers;
 use druid_common::files::read_at::FileAt;
@@ -26,6 +28,8 @@ fn read_users(dir: &DataDir) -> Option<FoundUsers> {
     Some(FoundUsers {
         tables: AuthTables::of_database(&database)?,
         revision: scan_summary(&database).ok()?.database.revision,
+        members: member_ids(&database).ok()?,
+        is_restored: Origin::of_database(&database).ok()?.is_some(),
     })
 }
 

@@ -1,9 +1,12 @@
 //! Reads the users and roles for a restore. `druid_backup_core::restorable` selects among them.
 
 use druid_backup_core::auth::{AuthState, AuthTables, StoredUsers, UserNames};
+use druid_backup_core::database::member_ids;
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::Key;
-use druid_backup_core::restorable::{BackedUpUsers, DataLoss, UserSelection, later_full_snapshots};
+use druid_backup_core::restorable::{
+    BackedUpUsers, DataLoss, UserSelection, disabled_authentication, later_full_snapshots,
+};
 use druid_etcd::data_dir::DataDir;
 use druid_etcd_format::Revision;
 
@@ -21,6 +24,8 @@ pub enum Users<'a> {
     Newest { replaced: Option<&'a DataDir> },
     /// Those of the full snapshot that the restore starts from.
     OfBase,
+    /// Like [`Self::OfBase`], but it is a loss if they disable the authentication of the [`Self::Newest`] users.
+    OfNamedBase { replaced: Option<&'a DataDir> },
     /// None, and authentication is disabled.
     Omitted,
 }
@@ -71,24 +76,51 @@ pub(super) fn select(
     progress: &dyn Observer,
 ) -> Result<(RestoredUsers, Option<AuthTables>), Unreadable> {
     let of_base = RestoredUsers::of_base(base_key, base);
-    let replaced = match source.users {
-        Users::OfBase => return Ok((of_base, None)),
-        Users::Omitted => return Ok((of_base, Some(AuthTables::empty()))),
-        Users::Newest { replaced } => replaced.and_then(replaced::users),
-    };
+    let newest =
+        |replaced, members| select_newest(source, base_key, base, replaced, members, progress);
 
+    match source.users {
+        Users::OfBase => Ok((of_base, None)),
+        Users::Omitted => Ok((of_base, Some(AuthTables::empty()))),
+        Users::Newest { replaced } => newest(replaced, members),
+        Users::OfNamedBase { .. } if of_base.state.is_some_and(AuthState::is_enabled) => {
+            Ok((of_base, None))
+        }
+        Users::OfNamedBase { replaced } => {
+            // These users are only compared, so the replaced data counts for several members too.
+            let (newest, _) = newest(replaced, 1)?;
+            let lost = disabled_authentication(base_key, of_base.state, newest.state);
+            Ok((RestoredUsers { lost, ..of_base }, None))
+        }
+    }
+}
+
+fn select_newest(
+    source: &RestoreSource<'_>,
+    base_key: &Key,
+    base: &Base,
+    replaced: Option<&DataDir>,
+    members: usize,
+    progress: &dyn Observer,
+) -> Result<(RestoredUsers, Option<AuthTables>), Unreadable> {
+    let replaced = replaced.and_then(replaced::users);
     let later = read_later_snapshots(source, base_key, progress)?;
     let (snapshot, mut users, tables) = match later.readable {
         Some((key, tables)) => {
             let users = RestoredUsers::of_tables(Some(key.clone()), key.name.last(), &tables);
             (key, users, Some(tables))
         }
-        None => (base_key.clone(), of_base, None),
+        None => (
+            base_key.clone(),
+            RestoredUsers::of_base(base_key, base),
+            None,
+        ),
     };
     let backed_up = BackedUpUsers {
         snapshot,
         state: users.state,
         unreadable: later.unreadable,
+        members: member_ids(base.database()).unwrap_or_default(),
     };
 
     match (backed_up.select(replaced.as_ref(), members), replaced) {
@@ -130,7 +162,8 @@ fn read_later_snapshots(
             }
             // Nothing shows that these users differ, so the snapshot must not block a restore that does not need it.
             Err(error) if is_permanent(&error) => progress.warn(&format!(
-                "cannot read the users and roles of {key} ({error}); repeat any change of users that only this snapshot has"
+                "cannot read the users and roles of {key} ({error}); if it is the first with a changed password or with \
+                 authentication enabled, repeat that change"
             )),
             Err(error) => return Err(Box::new((key, error))),
         }

@@ -213,6 +213,9 @@ fn restore_keeps_a_user_that_is_newer_than_its_preparation_unless_the_task_resto
     let revision = put(it.member(), "a", "1");
     put(it.member(), "a", "2");
     let mut order = prepare(it.member(), "restore", revision);
+    // The name of the next full snapshot must have a later second.
+    let before_user = jiff::Timestamp::now();
+    std::thread::sleep(Duration::from_secs(1));
     let user = json!({"name": "tenant", "options": {"no_password": true}});
     gateway::call(&it.member().client_url(), "/v3/auth/user/add", &user);
 
@@ -225,6 +228,10 @@ fn restore_keeps_a_user_that_is_newer_than_its_preparation_unless_the_task_resto
     assert_eq!(ask(it.member(), &route)["warning"], Value::Null);
     let warning = ask(it.member(), &format!("{route}&restoreUsers=true"))["warning"].to_string();
     assert!(warning.contains("drops 1 of etcd's users"), "{warning}");
+
+    let by_time = format!("/backup/restorable/point?time={before_user}&restoreUsers=true");
+    let refusal = it.member().ask(&by_time).body;
+    assert!(refusal.contains("taken after the target"), "{refusal}");
 
     order["task"] = json!("older-users");
     order["plan"]["restoreUsers"] = json!(true);

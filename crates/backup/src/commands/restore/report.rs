@@ -232,8 +232,9 @@ impl Report {
                 "Recreated {leases} that the full snapshot lacks, so the attached keys will expire."
             ));
         }
-        let source_of_users = match self.users_and_roles_snapshot {
-            Some(_) => "full snapshot",
+        let source_of_users = match &self.users_and_roles_snapshot {
+            Some(snapshot) if *snapshot == self.base => "full snapshot",
+            Some(_) => "newest full snapshot",
             None => "replaced data directory",
         };
         text.add(format_args!(

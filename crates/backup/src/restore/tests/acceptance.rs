@@ -93,11 +93,15 @@ fn doubtful_time_is_refused_with_the_candidates_and_an_idle_time_is_not() {
     let at = |time, loss| store.restore_dir(Target::Time(second(time)), loss);
     assert_eq!(at(250, Loss::Refused), Ok(20));
 
-    // The second snapshot may be a compaction, so revision 21 may precede the target.
     store.full(&history, 20, 280).full(&history, 30, 300);
+    assert_eq!(at(250, Loss::Refused), Ok(20));
+
+    // This snapshot may come from a snapshot compaction, so revision 21 may precede the target.
+    store.put("Full-00000000-00000020-280", &history.compacted(20, 20));
     let refusal = at(250, Loss::Refused).unwrap_err();
     assert!(
-        refusal.ends_with("revisions 20 to 30: restore one with --timeline 1 --to-revision 20"),
+        refusal.contains("revisions 20 to 30")
+            && refusal.ends_with("--timeline 1 --to-revision 20"),
         "{refusal}"
     );
     assert_eq!(at(250, Loss::Accepted), Ok(20));

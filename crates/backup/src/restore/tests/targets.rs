@@ -336,7 +336,10 @@ fn time_in_an_idle_period_with_a_snapshot_compaction_is_restored() {
 #[test]
 fn time_in_a_gap_before_a_full_snapshot_of_its_start_is_restored_with_a_warning() {
     let fixture = gap_with_compactions_at(&[]);
-    fixture.full(&History::puts(40), 40, 700);
+    fixture.put(
+        "Full-00000000-00000040-700",
+        &History::puts(40).compacted(40, 40),
+    );
     let last = revision(40);
 
     let replayed = fixture.restore_to(at_time(600)).unwrap().replayed;
