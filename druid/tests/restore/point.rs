@@ -33,9 +33,17 @@ fn restore_stops_before_a_mistake() {
     assert_eq!(found["restored_revision"], 3);
     assert_eq!(found["users_and_roles_revision"], 2);
     let [before, after] = ["before", "after"].map(|it| found[it].as_str().unwrap());
-    let text = stdout(&succeed(
+
+    // `--once delta` receives every change late, so the deletion may precede the target.
+    refused(
         &mut workdir.restore_command(&["--to-time", before]),
-    ));
+        "candidates are revisions 3 to 4",
+    );
+    let text = stdout(&succeed(&mut workdir.restore_command(&[
+        "--to-time",
+        before,
+        "--accept-loss",
+    ])));
     for part in [
         "Restored revision 3 ",
         "Timeline:",
