@@ -214,7 +214,7 @@ fn restore_keeps_a_user_that_is_newer_than_its_preparation_unless_the_task_resto
     put(it.member(), "a", "2");
     let mut order = prepare(it.member(), "restore", revision);
     // The name of the next full snapshot must have a later second.
-    let before_user = jiff::Timestamp::now();
+    let before_user = druid_common::clock::now();
     std::thread::sleep(Duration::from_secs(1));
     let user = json!({"name": "tenant", "options": {"no_password": true}});
     gateway::call(&it.member().client_url(), "/v3/auth/user/add", &user);
