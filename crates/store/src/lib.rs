@@ -263,6 +263,11 @@ impl StoreError {
         matches!(self.kind, ErrorKind::NotFound | ErrorKind::MissingSegment) || self.is_archived()
     }
 
+    /// Returns whether the object is unretrievable or undecryptable, so that a caller can continue with other objects.
+    pub fn affects_only_object(&self) -> bool {
+        self.is_unretrievable() || self.key_error().is_some()
+    }
+
     pub fn is_archived(&self) -> bool {
         matches!(self.kind, ErrorKind::Archived(_))
     }

@@ -72,21 +72,27 @@ pub struct BackedUpUsers {
 
 /// Where the users of a restored cluster come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum UserSelection {
+pub enum UserSelection<'a> {
     /// [`BackedUpUsers::snapshot`], although newer users are lost, if any.
     Backup(Option<DataLoss>),
     /// The data that the restore replaces.
-    Replaced,
+    Replaced(&'a FoundUsers),
 }
 
 impl BackedUpUsers {
     /// `members` is the size of the restored cluster.
-    pub fn select(&self, replaced: Option<&FoundUsers>, members: usize) -> UserSelection {
+    pub fn select<'a>(
+        &self,
+        replaced: Option<&'a FoundUsers>,
+        members: usize,
+    ) -> UserSelection<'a> {
         let restored = &self.snapshot;
 
-        if replaced.is_some_and(|replaced| self.is_superseded_by(replaced)) {
+        if let Some(replaced) = replaced
+            && self.is_superseded_by(replaced)
+        {
             if members <= 1 {
-                return UserSelection::Replaced;
+                return UserSelection::Replaced(replaced);
             }
 
             // Each member is restored on its own machine, and all must get the same users.
@@ -207,7 +213,7 @@ mod tests {
         }
     }
 
-    fn lost(selection: UserSelection) -> Option<LossId> {
+    fn lost(selection: UserSelection<'_>) -> Option<LossId> {
         let UserSelection::Backup(loss) = selection else {
             panic!("{selection:?}");
         };
@@ -226,9 +232,10 @@ mod tests {
             (state(5, true), state(9, true), 9, false),
             (state(1, false), state(9, true), 9, true),
         ] {
-            let selection = backed_up(stored, None).select(Some(&replaced(local, revision)), 1);
+            let found = replaced(local, revision);
+            let selection = backed_up(stored, None).select(Some(&found), 1);
             let expected = if is_used {
-                UserSelection::Replaced
+                UserSelection::Replaced(&found)
             } else {
                 UserSelection::Backup(None)
             };
@@ -250,7 +257,7 @@ mod tests {
             };
             let selection = backed_up(stored, None).select(Some(&other), 1);
             assert_eq!(
-                selection == UserSelection::Replaced,
+                selection == UserSelection::Replaced(&other),
                 is_used,
                 "{stored:?} {is_restored}"
             );
@@ -268,7 +275,10 @@ mod tests {
             assert_eq!(id, Some(LossId::of_snapshot(&key(NEW).name)));
         }
         let copy = replaced(newer, 30);
-        assert_eq!(changed.select(Some(&copy), 1), UserSelection::Replaced);
+        assert_eq!(
+            changed.select(Some(&copy), 1),
+            UserSelection::Replaced(&copy)
+        );
     }
 
     #[test]

@@ -19,6 +19,7 @@ use druid_backup_core::restorable::{
     DataLoss, Loss, LossId, Read, ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route,
     describe_corrupt_base,
 };
+use druid_backup_core::timeline::Timeline;
 use druid_common::clock;
 use druid_etcd_format::bolt::{DrainError, PageSize, Sink, StreamingWriter};
 use druid_etcd_format::snapshot_file::SnapshotSummary;
@@ -115,7 +116,10 @@ impl Replayed {
         }
         self.require_proven_time(listing)?;
 
-        let last_stored = listing.on(self.point.timeline).timeline().last();
+        let last_stored = listing
+            .timelines()
+            .get(self.point.timeline)
+            .and_then(Timeline::last);
         let missing_end = self.lost.as_ref().map(|loss| DataLoss {
             id: LossId::Revision(last_stored.unwrap_or(self.point.revision)),
             description: loss.pending_loss(),
@@ -292,7 +296,7 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
             // A required object is requested again, and then fails the restore.
             Err(ReplayFailure::Object(key, ReadError::Store(error)))
                 if may_be_optional
-                    && (error.is_unretrievable() || error.key_error().is_some())
+                    && error.affects_only_object()
                     && !evidence.known.skipped.contains_key(&*key) =>
             {
                 evidence.known.skipped.insert(*key, error.kind.to_string());

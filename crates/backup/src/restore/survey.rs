@@ -87,9 +87,7 @@ fn note(
         (Ok(surveyed), Ok(ObjectCheck::Damaged(why))) => {
             surveyed.known.damaged.insert(key, why);
         }
-        (Ok(surveyed), Err(ReadError::Store(error)))
-            if error.is_unretrievable() || error.key_error().is_some() =>
-        {
+        (Ok(surveyed), Err(ReadError::Store(error))) if error.affects_only_object() => {
             surveyed.known.skipped.insert(key, error.kind.to_string());
         }
         (Ok(_), Err(ReadError::Spool(source))) => {

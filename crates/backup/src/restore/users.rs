@@ -75,22 +75,23 @@ pub(super) fn select(
     members: usize,
     progress: &dyn Observer,
 ) -> Result<(RestoredUsers, Option<AuthTables>), Unreadable> {
-    let of_base = RestoredUsers::of_base(base_key, base);
-    let newest =
-        |replaced, members| select_newest(source, base_key, base, replaced, members, progress);
-
     match source.users {
-        Users::OfBase => Ok((of_base, None)),
-        Users::Omitted => Ok((of_base, Some(AuthTables::empty()))),
-        Users::Newest { replaced } => newest(replaced, members),
-        Users::OfNamedBase { .. } if of_base.state.is_some_and(AuthState::is_enabled) => {
-            Ok((of_base, None))
+        Users::OfBase => Ok((RestoredUsers::of_base(base_key, base), None)),
+        Users::Omitted => Ok((
+            RestoredUsers::of_base(base_key, base),
+            Some(AuthTables::empty()),
+        )),
+        Users::Newest { replaced } => {
+            select_newest(source, base_key, base, replaced, members, progress)
         }
         Users::OfNamedBase { replaced } => {
-            // These users are only compared, so the replaced data counts for several members too.
-            let (newest, _) = newest(replaced, 1)?;
-            let lost = disabled_authentication(base_key, of_base.state, newest.state);
-            Ok((RestoredUsers { lost, ..of_base }, None))
+            let mut users = RestoredUsers::of_base(base_key, base);
+            if !users.state.is_some_and(AuthState::is_enabled) {
+                // The newest users are only compared, so the replaced data counts as for a single member.
+                let (newest, _) = select_newest(source, base_key, base, replaced, 1, progress)?;
+                users.lost = disabled_authentication(base_key, users.state, newest.state);
+            }
+            Ok((users, None))
         }
     }
 }
@@ -105,7 +106,7 @@ fn select_newest(
 ) -> Result<(RestoredUsers, Option<AuthTables>), Unreadable> {
     let replaced = replaced.and_then(replaced::users);
     let later = read_later_snapshots(source, base_key, progress)?;
-    let (snapshot, mut users, tables) = match later.readable {
+    let (snapshot, users, tables) = match later.readable {
         Some((key, tables)) => {
             let users = RestoredUsers::of_tables(Some(key.clone()), key.name.last(), &tables);
             (key, users, Some(tables))
@@ -123,15 +124,13 @@ fn select_newest(
         members: member_ids(base.database()).unwrap_or_default(),
     };
 
-    match (backed_up.select(replaced.as_ref(), members), replaced) {
-        (UserSelection::Replaced, Some(found)) => {
-            let users = RestoredUsers::of_tables(None, found.revision, &found.tables);
-            return Ok((users, Some(found.tables)));
-        }
-        (UserSelection::Backup(lost), _) => users.lost = lost,
-        (UserSelection::Replaced, None) => {}
-    }
-    Ok((users, tables))
+    Ok(match backed_up.select(replaced.as_ref(), members) {
+        UserSelection::Replaced(found) => (
+            RestoredUsers::of_tables(None, found.revision, &found.tables),
+            Some(found.tables.clone()),
+        ),
+        UserSelection::Backup(lost) => (RestoredUsers { lost, ..users }, tables),
+    })
 }
 
 /// What the full snapshots after the base have.
@@ -190,7 +189,7 @@ fn read_users(
 fn is_permanent(error: &ReadError) -> bool {
     match error {
         ReadError::Damaged(_) => true,
-        ReadError::Store(error) => error.is_unretrievable() || error.key_error().is_some(),
+        ReadError::Store(error) => error.affects_only_object(),
         ReadError::Spool(_) => false,
     }
 }
