@@ -38,11 +38,15 @@ pub struct SeedPlan {
     #[serde(default, skip_serializing_if = "is_default")]
     pub loss: Loss,
     /// Whether the users and roles return to those of the full snapshot, as they do with a sidecar that ignores this field.
-    #[serde(default, rename = "restoreUsers", skip_serializing_if = "is_default")]
+    #[serde(
+        default,
+        rename = "restoreUsers",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
     pub restores_users: bool,
 }
 
-pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 

@@ -10,8 +10,6 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::seed::is_default;
-
 /// Starts the refusal of a backup whose end is damaged. The last intact revision and a colon follow. Released
 /// operators match this text instead of [`BackupDefect::Partial`].
 pub const PARTIAL: &str = "the backup is restorable only up to revision ";
@@ -72,7 +70,11 @@ pub struct RestoreTarget {
     pub revision: Option<Revision>,
     pub time: Option<Timestamp>,
     /// Whether the users and roles return to those of the full snapshot, instead of the newest ones.
-    #[serde(default, rename = "restoreUsers", skip_serializing_if = "is_default")]
+    #[serde(
+        default,
+        rename = "restoreUsers",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
     pub restores_users: bool,
 }
 

@@ -1,8 +1,8 @@
 //! Copies the Etcd's annotation `accept-loss` to the member Leases, where a sidecar reads it before a restore.
 
-use druid_api::annotation;
-use druid_api::names::ACCEPT_LOSS;
+use druid_api::{annotation, names};
 use druid_backup_core::restorable::LossId;
+use druid_sidecar_core::data_loss::ACCEPT_LOSS;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use kube::api::ApiResource;
@@ -17,7 +17,7 @@ pub(crate) async fn publish_accepted_loss(
     view: &EtcdView<'_>,
     leases: &[Lease],
 ) -> Result<(), ApiError> {
-    let accepted = annotation(&view.etcd.metadata, ACCEPT_LOSS)
+    let accepted = annotation(&view.etcd.metadata, names::ACCEPT_LOSS)
         .and_then(|value| value.parse::<LossId>().ok())
         .map(String::from);
     let patch = json!({ "metadata": { "annotations": { ACCEPT_LOSS: accepted } } });
