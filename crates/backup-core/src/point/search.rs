@@ -210,8 +210,8 @@ impl<'a> TimeSearch<'a> {
         let snapshots = self.listing.snapshots();
 
         // This is no proof: the snapshot compaction of etcd-backup-restore or of an earlier druid gives an old revision a
-        // new date, even if etcd had later revisions by then. Its result looks like the full snapshot of an idle cluster,
-        // whose restore must not be refused, so `TimeWarning` reports the doubt.
+        // new date, even if etcd had later revisions by then. Its result looks like the full snapshot of an idle cluster.
+        // Only the content of the snapshot tells them apart, so `TimeWarning` decides whether the time is doubtful.
         let appears_still_current = snapshots.iter().any(|snapshot| {
             snapshot.last_revision() == reached
                 && self.listing.date(snapshot).as_second() >= self.target.as_second()

@@ -6,7 +6,7 @@
 //!
 //! A time is first translated into a revision. Only deltas have timestamps, so a time inside a gap is unreachable even if
 //! a later full snapshot could restore every revision of that gap. The exception is a snapshot that ends just before the
-//! gap and is dated at or after the target: its last revision is restored with a warning.
+//! gap and is dated at or after the target: the route leads to its last revision, and `TimeWarning` judges that result.
 
 use druid_etcd_format::Revision;
 use jiff::Timestamp;
