@@ -4,6 +4,7 @@ mod alone;
 mod auth;
 mod clone;
 mod copies;
+mod divergence;
 mod docs;
 mod edits;
 mod encryption;

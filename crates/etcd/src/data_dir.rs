@@ -29,6 +29,7 @@ pub(crate) mod build;
 mod corruption_records;
 mod database;
 pub mod destination;
+mod divergence_mark;
 pub mod inspect;
 pub(crate) mod markers;
 mod member_files;

@@ -13,6 +13,7 @@ use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::lease::START;
 use druid_sidecar_core::links::inactive_peers;
 use druid_sidecar_core::maintenance::LeaseAnnotation as _;
+use druid_sidecar_core::maintenance::divergence::{Mark, Verdict};
 use druid_sidecar_core::maintenance::integrity::ScanReport;
 use druid_upgrade::etcd::links::LinkProbes;
 use druid_upgrade::etcd::member::{MemberId, MemberName};
@@ -159,6 +160,16 @@ pub(crate) fn scan_report(lease: &Lease) -> Option<ScanReport> {
 
     // An older sidecar does not withdraw the report about the member that it has replaced.
     (holder(lease) == Some(report.member)).then_some(report)
+}
+
+/// Returns whether the data of the Lease's member differs from the majority. An older sidecar stores no mark.
+pub fn is_diverged(lease: &Lease) -> bool {
+    let (Some(member), Some(annotations)) = (holder(lease), &lease.metadata.annotations) else {
+        return false;
+    };
+    let is_marked = Mark::read(annotations).is_some_and(|mark| mark.member == member);
+    let verdict = Verdict::read(annotations);
+    is_marked || verdict.is_some_and(|verdict| verdict.comparison.minority().contains(&member))
 }
 
 /// Returns what the sidecars report about the links between their members.

@@ -1,6 +1,6 @@
 //! The engine's process: `druid __rehearse-engine STATE-FILE`, started by the lab.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -230,6 +230,7 @@ impl Platform for Processes {
             snapshot_name: snapshot.to_owned(),
             snapshot: work,
             deep_reads,
+            diverged: BTreeSet::new(),
         })
     }
 

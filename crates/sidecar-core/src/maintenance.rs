@@ -5,6 +5,7 @@
 //! sidecar reports nothing.
 
 pub mod comparison;
+pub mod divergence;
 pub mod integrity;
 pub mod prefixes;
 pub mod trigger;

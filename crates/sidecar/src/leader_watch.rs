@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::clients::Clients;
 use super::initialization::Initialization;
 use super::leadership::{Leadership, Refresh, RefreshRequests};
+use super::maintenance::divergence::read_mark;
 use super::snapshots::MemberSnapshots;
 
 #[derive(Debug)]
@@ -96,7 +97,7 @@ impl LeaderWatch {
                 if status.learner {
                     self.promote().await;
                 }
-                let leadership = leadership(&status);
+                let leadership = self.role(&status).await;
                 if let (Some(snapshots), Some(revision)) =
                     (&self.snapshots, Revision::new(status.revision))
                 {
@@ -105,6 +106,16 @@ impl LeaderWatch {
                 leadership
             }
         }
+    }
+
+    /// A diverged member does none of a leader's work, such as taking snapshots, even before it has yielded leadership.
+    async fn role(&self, status: &MemberStatus) -> Leadership {
+        let role = leadership(status);
+        let dir = &self.initialization.initializer().seed.dir;
+        if role == Leadership::Leads && matches!(read_mark(dir).await, Ok(Some(_))) {
+            return Leadership::Follows;
+        }
+        role
     }
 
     /// Requests the learner's promotion. etcd rejects it until the learner has caught up, and the next poll retries.

@@ -48,6 +48,7 @@ mod shutdown;
 mod snapshot_error;
 mod snapshots;
 pub mod start_etcd;
+mod transfer;
 mod verifier;
 
 use std::path::{Path, PathBuf};

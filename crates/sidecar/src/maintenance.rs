@@ -2,6 +2,7 @@
 //! settings. All requests to etcd run in the background, so they never delay a heartbeat.
 
 mod comparison;
+pub(crate) mod divergence;
 mod integrity;
 mod prefixes;
 #[cfg(test)]
@@ -17,6 +18,7 @@ use druid_etcd::MemberStatus;
 use druid_etcd::data_dir::DataDir;
 use druid_sidecar_core::lease::annotate;
 use druid_sidecar_core::maintenance::comparison::Comparison;
+use druid_sidecar_core::maintenance::divergence::Mark;
 use druid_sidecar_core::maintenance::integrity::ScanReport;
 use druid_sidecar_core::maintenance::prefixes::LargestPrefixes;
 use druid_sidecar_core::maintenance::trigger::{DataCheckRequest, Trigger, slot};
@@ -100,6 +102,9 @@ impl Monitor {
     pub(super) async fn report(&self, status: &MemberStatus, heartbeat: &mut Value) {
         if let Ok(corruption) = integrity::report(&self.dir, status.id).await {
             annotate(heartbeat, &ScanReport::patch(corruption.as_ref()));
+        }
+        if let Ok(mark) = divergence::read_mark(&self.dir).await {
+            annotate(heartbeat, &Mark::patch(mark.as_ref()));
         }
 
         let copy = self

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::api::Api;
 use super::api_server::{ApiError, ApiServer};
 use super::leases::Leases;
+use super::maintenance::divergence::follow_verdict;
 use super::out_of_service::{OutOfService, leave_before_removal};
 
 /// The deadline for one request to the API server.
@@ -34,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The watch is retried after this many reads.
 const POLLS_PER_WATCH: u32 = 15;
 
-/// Serves relayed requests, and follows the mark of a scale-in, until the future is dropped.
+/// Serves relayed requests, and follows the mark of a scale-in and the verdict of a hash comparison, until the future is dropped.
 pub(super) async fn serve(leases: Arc<Leases>, api: Arc<Api>) {
     let Some(server) = leases.api() else { return };
     let lease = loop {
@@ -48,12 +49,13 @@ pub(super) async fn serve(leases: Arc<Leases>, api: Arc<Api>) {
     let following = follow(server, &leases, &lease, sender, api.lease_uid.clone());
     let database = api.clients.database().unwrap_or_default();
     let leaving = leave_before_removal(&database, annotations.clone());
+    let diverging = Box::pin(follow_verdict(&api, annotations.clone()));
     let worker = Worker {
         leases: Arc::clone(&leases),
-        api,
+        api: Arc::clone(&api),
         lease: lease.clone(),
     };
-    tokio::join!(following, leaving, respond(worker, annotations));
+    tokio::join!(following, leaving, diverging, respond(worker, annotations));
 }
 
 /// Publishes the annotations, the instruction and the UID of the Lease whenever they change.

@@ -180,7 +180,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
     tracing::info!(pid = child.pid, "etcd was started");
     let probe = Probe::start(args, &settings);
     watch_service_gate(Arc::clone(&sidecar), Arc::clone(&probe));
-    watch_volume(&settings.data_dir, Arc::clone(&probe), stop_sender.clone());
+    watch_volume(&settings.data_dir, Arc::clone(&probe), stop_sender.clone())?;
     let serving = Serving {
         listener,
         certificates,
@@ -304,17 +304,24 @@ fn watch_service_gate(sidecar: Arc<Sidecar>, probe: Arc<Probe>) {
 
 /// Follows the sidecar's requests to leave the Service or to stop. Polls on a thread of its own, so that a hanging disk
 /// blocks neither signals nor the exit.
-fn watch_volume(data_dir: &Path, probe: Arc<Probe>, stop_sender: mpsc::Sender<StopRequest>) {
+fn watch_volume(
+    data_dir: &Path,
+    probe: Arc<Probe>,
+    stop_sender: mpsc::Sender<StopRequest>,
+) -> Result<(), DataDirError> {
     let fence_marker = data_dir.join(fence::MARKER);
     let database = database_of(data_dir);
+    let dir = DataDir::new(data_dir)?;
     std::thread::spawn(move || {
         while !fence_marker.exists() {
-            probe.set_out_of_service(OutOfService::is_requested(&database));
+            let is_diverged = matches!(dir.divergence_mark(), Ok(Some(_)));
+            probe.set_out_of_service(is_diverged || OutOfService::is_requested(&database));
             std::thread::sleep(VOLUME_POLL_INTERVAL);
         }
         // A full queue already contains a stop request.
         let _ = stop_sender.try_send(StopRequest::Fence);
     });
+    Ok(())
 }
 
 fn listen_to_signals(stop_sender: mpsc::Sender<StopRequest>) -> std::io::Result<()> {

@@ -6,6 +6,8 @@
     reason = "a misused fixture fails its test"
 )]
 
+use std::collections::BTreeSet;
+
 use jiff::{SignedDuration, Timestamp};
 
 use crate::etcd::cluster::{
@@ -86,6 +88,7 @@ pub fn seen(version: Version) -> Observation {
         snapshot_name: String::new(),
         snapshot: SnapshotWork::Absent,
         deep_reads: DeepReads::Nothing,
+        diverged: BTreeSet::new(),
     }
 }
 

@@ -83,6 +83,7 @@ pub use step::{Act, Halt, MemberProblem, Needs, Step, Wait, WaitReason};
 
 use crate::etcd::cluster::{DeepReads, Hashes, Observation};
 use crate::etcd::member::MemberName;
+use crate::etcd::version::Direction;
 
 /// The number of restarts without progress that an attempt may make beyond one per member.
 const SPARE_RESTARTS: u32 = 2;
@@ -234,9 +235,17 @@ impl Round<'_> {
         self.wait(retry.unwrap_or_else(|| WaitReason::Comparing(progress.clone())))
     }
 
+    /// A rollback ignores a member that is known to have diverged, because the later version may be the cause.
+    fn relevant_hashes(&self, hashes: &Hashes) -> Hashes {
+        match self.record.direction() {
+            Direction::Downgrade => self.observed.ignoring_diverged(hashes),
+            Direction::Upgrade | Direction::Same => hashes.clone(),
+        }
+    }
+
     /// Halts if the hashes differ, and waits if they could not be compared.
     fn require_equal_hashes(&mut self, hashes: &Hashes) -> Option<Step> {
-        match hashes {
+        match &self.relevant_hashes(hashes) {
             Hashes::Equal { .. } => None,
             Hashes::Unknown(why) => Some(self.wait(WaitReason::NotComparable(why.clone()))),
             Hashes::Different { revision, hashes } => {

@@ -216,14 +216,16 @@ impl Round<'_> {
     }
 
     /// Returns the last eligible member in name order, which was updated first. All candidates are healthy, and a
-    /// choice by raft index would change with every observation.
+    /// choice by raft index would change with every observation. A diverged member would yield leadership again.
     pub(super) fn successor(
         &self,
         leader: &MemberName,
         is_eligible: impl Fn(&MemberName) -> bool,
     ) -> Option<MemberName> {
         let others = self.observed.etcd.answers().map(|(name, _)| name);
-        let candidates = others.filter(|name| *name != leader && is_eligible(name));
+        let candidates = others
+            .filter(|name| *name != leader && is_eligible(name))
+            .filter(|name| !self.observed.diverged.contains(*name));
         candidates.last().cloned()
     }
 

@@ -81,7 +81,9 @@ impl Round<'_> {
             }
             return Some(Step::Refuse(refusals));
         };
-        let result = preflight::evaluate(&request, &self.observed.etcd, reads);
+        let mut reads = reads.clone();
+        reads.hashes = self.relevant_hashes(&reads.hashes);
+        let result = preflight::evaluate(&request, &self.observed.etcd, &reads);
 
         if wal_replay::forces_snapshot(&result.refusals, reads.forced_snapshots) {
             return self

@@ -154,6 +154,72 @@ fn upgrade_runs_its_steps_in_order() {
     assert_eq!((record.members.len(), record.current), (3, None));
 }
 
+/// Returns hashes in which only `m3` differs, unless `second` differs too.
+fn hashes_with_diverged_member(second: u32) -> Hashes {
+    Hashes::Different {
+        revision: 50,
+        hashes: [(name(1), 1), (name(2), second), (name(3), 3)].into(),
+    }
+}
+
+fn with_diverged_member(mut seen: Observation) -> Observation {
+    seen.status(3).ready = Err("its pod is not ready".to_owned());
+    seen.with_diverged([name(3)].into())
+}
+
+#[test]
+fn diverged_member_blocks_an_upgrade_but_no_rollback() {
+    for (from, to, second, is_blocked) in [
+        (OLD, NEW, 1, true),
+        (NEW, OLD, 1, false),
+        (NEW, OLD, 2, true),
+    ] {
+        let hashes = hashes_with_diverged_member(second);
+
+        let mut before = with_diverged_member(seen(from)).with_preflight();
+        let DeepReads::Preflight(reads) = &mut before.deep_reads else {
+            panic!("no preflight");
+        };
+        reads.hashes = hashes.clone();
+        let record = Record::new(MemberTemplate::plain(from), NOW);
+        let first = step(&want(to), &record, &before);
+        assert_eq!(matches!(first, Step::Refuse(_)), is_blocked, "{first}");
+
+        let (record, restarted) = replacing(from, to);
+        let restarted =
+            with_diverged_member(restarted).with_deep_reads_of(3, Answered::Known(()), hashes);
+        let decision = decide(&want(to), &record, &restarted, NOW);
+        let halt = decision.record.halt;
+        assert_eq!(halt.is_some(), is_blocked, "{halt:?}");
+        assert!(
+            is_blocked
+                || decision
+                    .record
+                    .current
+                    .is_none_or(|it| it.member != name(3))
+        );
+    }
+}
+
+#[test]
+fn diverged_member_does_not_succeed_the_leader() {
+    let mut seen = seen(NEW);
+    seen.template = MemberTemplate::plain(OLD);
+    seen.runs(2, OLD, 2);
+    seen.runs(3, OLD, 2);
+    let record = Record {
+        touched: true,
+        ..ready(NEW, OLD)
+    };
+
+    let transfer = Act::MoveLeader {
+        from: name(1),
+        to: name(2),
+    };
+    let seen = with_diverged_member(seen);
+    assert_eq!(step(&want(OLD), &record, &seen), Step::Act(transfer));
+}
+
 #[test]
 fn refusal_is_reevaluated() {
     let mut sick = seen(OLD);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use druid_sidecar_core::maintenance::comparison::Comparison;
+use druid_sidecar_core::maintenance::divergence::{Mark, Verdict};
 use druid_sidecar_core::maintenance::integrity::ScanReport;
 use druid_sidecar_core::maintenance::prefixes::LargestPrefixes;
 use druid_sidecar_core::maintenance::{
@@ -10,7 +11,6 @@ use druid_sidecar_core::maintenance::{
 };
 use druid_upgrade::etcd::cluster::Corruption;
 use druid_upgrade::etcd::member::{MemberId, MemberName};
-use druid_upgrade::etcd::quorum::is_majority;
 use druid_util::lines::excerpt;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -22,6 +22,8 @@ use crate::render::Spec;
 pub struct Reports {
     pub(super) space: Vec<SpaceReport>,
     pub(super) comparisons: Vec<Comparison>,
+    /// Whether a member is out of service because it has diverged.
+    pub(super) has_mark: bool,
     pub(super) prefixes: Vec<LargestPrefixes>,
     pub(super) namespace: String,
     /// The pods whose volumes are too small.
@@ -53,6 +55,11 @@ impl Reports {
             if let Some(annotations) = &lease.metadata.annotations {
                 reports.space.extend(SpaceReport::read(annotations));
                 reports.comparisons.extend(Comparison::read(annotations));
+                if let Some(mark) = Mark::read(annotations) {
+                    // The Leases of a recreated Etcd have no other record of this comparison.
+                    reports.comparisons.push(mark.comparison);
+                    reports.has_mark = true;
+                }
                 reports.prefixes.extend(LargestPrefixes::read(annotations));
                 let volume = VolumeReport::read(annotations);
                 reports
@@ -74,7 +81,23 @@ impl Reports {
 
     /// Returns the time of the last conclusive hash comparison.
     pub fn compared_at(&self) -> Option<Timestamp> {
-        self.comparisons.iter().map(|it| it.at).max()
+        self.newest_comparison().map(|comparison| comparison.at)
+    }
+
+    fn newest_comparison(&self) -> Option<&Comparison> {
+        self.comparisons.iter().max_by_key(|it| it.at)
+    }
+
+    /// Returns the verdict that takes diverged members out of service, or that returns them.
+    pub fn verdict(&self, allows_restart: bool) -> Option<Verdict> {
+        let has_minority = self.minority().is_some_and(|pods| !pods.is_empty());
+        if !has_minority && !self.has_mark {
+            return None;
+        }
+        Some(Verdict {
+            comparison: self.newest_comparison()?.clone(),
+            allows_restart,
+        })
     }
 
     pub fn corrupt_pods(&self) -> impl Iterator<Item = &str> {
@@ -125,24 +148,20 @@ impl Reports {
     /// Returns `None` unless current members differed at the last comparison. Otherwise returns the pods outside the
     /// majority, or no pods if there is no majority. A replaced member has a new ID, so it no longer counts.
     pub fn minority(&self) -> Option<Vec<&str>> {
-        let groups = &self.comparisons.iter().max_by_key(|it| it.at)?.groups;
-        let compared = groups.iter().flatten().count();
-        let remaining = groups
-            .iter()
-            .filter(|it| it.iter().any(|id| self.pods.contains_key(id)));
-        let (majority, others): (Vec<_>, Vec<_>) =
-            remaining.partition(|group| is_majority(group.len(), compared));
-        if majority.len() + others.len() < 2 {
+        let comparison = self.newest_comparison()?;
+        let groups = comparison.groups.iter();
+        let remaining: Vec<_> = groups
+            .filter(|group| group.iter().any(|id| self.pods.contains_key(id)))
+            .collect();
+        if remaining.len() < 2 {
             return None;
         }
-        let outside = others
-            .into_iter()
-            .flatten()
-            .filter(|_| !majority.is_empty());
-        Some(
-            outside
-                .filter_map(|id| self.pods.get(id).map(String::as_str))
-                .collect(),
-        )
+        if !remaining.contains(&&comparison.majority()) {
+            return Some(Vec::new());
+        }
+
+        let minority = comparison.minority();
+        let pods = minority.iter().filter_map(|id| self.pods.get(id));
+        Some(pods.map(String::as_str).collect())
     }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use druid_upgrade::etcd::cluster::{ClusterState, Hashes};
 use druid_upgrade::etcd::member::MemberId;
+use druid_upgrade::etcd::quorum::is_majority;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,26 @@ pub type Groups = BTreeSet<BTreeSet<MemberId>>;
 pub struct Comparison {
     pub at: Timestamp,
     pub groups: Groups,
+}
+
+impl Comparison {
+    /// Returns the majority with equal data. Empty if there is none.
+    pub fn majority(&self) -> BTreeSet<MemberId> {
+        let compared = self.groups.iter().flatten().count();
+        let mut groups = self.groups.iter();
+        let majority = groups.find(|group| is_majority(group.len(), compared));
+        majority.cloned().unwrap_or_default()
+    }
+
+    /// Returns the members that differ from the majority. Empty if there is no majority.
+    pub fn minority(&self) -> BTreeSet<MemberId> {
+        let majority = self.majority();
+        if majority.is_empty() {
+            return BTreeSet::new();
+        }
+        let compared = self.groups.iter().flatten().copied();
+        compared.filter(|id| !majority.contains(id)).collect()
+    }
 }
 
 impl LeaseAnnotation for Comparison {

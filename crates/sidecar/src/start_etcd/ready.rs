@@ -1,6 +1,6 @@
 //! The readiness probe: etcd is ready while it serves a periodic linearizable read. `/readyz` also fails while
-//! the member waits for authentication or for its links, is stopping, or is being defragmented or removed, which keeps it
-//! out of the client Service.
+//! the member waits for authentication or for its links, is stopping, has diverged, or is being defragmented or removed,
+//! which keeps it out of the client Service.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,43 +1,27 @@
 //! Stops etcd in the order that [`druid_sidecar_core::shutdown`] describes. Every step is bounded, and a step that
 //! fails is skipped, because kubelet kills etcd at the end of the pod's grace period.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use druid_etcd::Member;
 use druid_etcd::shutdown::IdleConnection;
 use druid_sidecar_core::fence;
 use druid_sidecar_core::hibernation::LEADER_WAIT;
 use druid_sidecar_core::marker::EtcdExit;
-use druid_sidecar_core::shutdown::{Candidate, SERVICE_REMOVAL_TIME, TRANSFER_TIMEOUT, successor};
-use druid_upgrade::etcd::links::LinkProbes;
-use futures_util::future::join_all;
+use druid_sidecar_core::shutdown::SERVICE_REMOVAL_TIME;
 use nix::sys::signal::Signal;
-use thiserror::Error;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::child::Child;
 use super::ready::Probe;
 use super::settings::Settings;
 use super::sidecar::Sidecar;
-use crate::api_server::{ApiServer, runs_in_pod};
-use crate::clients::{Clients, ClientsError};
-use crate::links::{link_end, read_probes};
+use crate::api_server::runs_in_pod;
+use crate::transfer::{TransferError, transfer_leadership};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-#[derive(Debug, Error)]
-enum TransferError {
-    #[error(transparent)]
-    Clients(#[from] ClientsError),
-    #[error(transparent)]
-    Etcd(#[from] druid_etcd::Error),
-    #[error("no other voting member responds and reaches the others")]
-    NoSuccessor,
-    #[error("timed out after {TRANSFER_TIMEOUT:?}")]
-    Timeout,
-}
 
 /// A running etcd.
 pub(super) struct Etcd<'a> {
@@ -98,15 +82,14 @@ impl Etcd<'_> {
             sleep_until(out_of_service_at).await;
         }
 
-        let transfer = timeout(TRANSFER_TIMEOUT, self.transfer_leadership()).await;
-        if let Err(error) = transfer.unwrap_or(Err(TransferError::Timeout)) {
+        if let Err(error) = self.transfer_leadership().await {
             tracing::info!(%error, "leaving any leadership transfer to etcd");
         }
     }
 
     /// Keeps a leader running until it has lost its quorum, as [`druid_sidecar_core::hibernation`] describes.
     async fn outlast_followers(&self) {
-        tracing::info!("the Etcd is hibernating; the leader stops last");
+        tracing::info!("all members are stopping; the leader stops last");
         let Ok(client) = self.probe.clients().map(|clients| clients.local()) else {
             return;
         };
@@ -137,21 +120,7 @@ impl Etcd<'_> {
     /// etcd transfers leadership too, but only seconds after it has closed its client port, and to a member that may
     /// lag.
     async fn transfer_leadership(&self) -> Result<(), TransferError> {
-        let clients = self.probe.clients()?;
-        let local = clients.local();
-        let own = local.status(REQUEST_TIMEOUT).await?;
-        if own.leader != own.id {
-            return Ok(());
-        }
-
-        let mut others = local.member_list(REQUEST_TIMEOUT).await?;
-        others.retain(|member| member.id != own.id);
-        let candidates = query_candidates(&clients, &others).await;
-
-        let to = successor(own.id, &candidates).ok_or(TransferError::NoSuccessor)?;
-        local.move_leader(to, TRANSFER_TIMEOUT).await?;
-        tracing::info!(%to, "leadership transferred");
-        Ok(())
+        transfer_leadership(&self.probe.clients()?, &BTreeSet::new()).await
     }
 
     async fn open_idle_connection(&self) -> Option<IdleConnection> {
@@ -163,36 +132,4 @@ impl Etcd<'_> {
             .inspect_err(|error| tracing::warn!(%error, "cannot connect to etcd; requests in flight may fail"))
             .ok()
     }
-}
-
-async fn query_candidates(clients: &Clients, members: &[Member]) -> Vec<Candidate> {
-    let probes = async {
-        match ApiServer::from_service_account() {
-            Some(api) => read_probes(&api, members).await,
-            None => LinkProbes::default(),
-        }
-    };
-    let queries = members.iter().map(|it| query_candidate(clients, it));
-    let (responses, probes) = tokio::join!(join_all(queries), probes);
-
-    let mut candidates: Vec<_> = responses.into_iter().flatten().collect();
-    for Candidate { links, .. } in &mut candidates {
-        probes.correct(links.id, &mut links.active_peers);
-    }
-    candidates
-}
-
-/// Returns `None` if the member does not respond.
-async fn query_candidate(clients: &Clients, member: &Member) -> Option<Candidate> {
-    let client = clients
-        .one_of(&member.client_urls, REQUEST_TIMEOUT)
-        .await
-        .ok()?;
-    let status = client.status(REQUEST_TIMEOUT).await.ok()?;
-    Some(Candidate {
-        links: link_end(&client, status.id, REQUEST_TIMEOUT).await,
-        leader: status.leader,
-        is_learner: status.learner,
-        applied_index: status.raft_applied_index,
-    })
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::member_files::MemberFiles;
 use crate::etcd::member_template::MemberTemplate;
+use crate::etcd::quorum::is_majority;
 use crate::etcd::quorum::quorum;
 use crate::etcd::version::{Minor, Version};
 
@@ -34,6 +35,51 @@ pub struct Observation {
     pub images: ImageCheck,
     /// The reads that a [`crate::Step::Observe`] requested.
     pub deep_reads: DeepReads,
+    /// The members whose data is known to differ from the majority. They vote, but serve no client and yield leadership.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub diverged: BTreeSet<MemberName>,
+}
+
+impl Observation {
+    /// Sets [`Self::diverged`]. Such a member is never ready, so only its leader and its lag show whether it votes.
+    #[must_use]
+    pub fn with_diverged(mut self, diverged: BTreeSet<MemberName>) -> Self {
+        for name in &diverged {
+            if let Some(Answer::Status(status)) = self.etcd.members.get_mut(name) {
+                status.ready = Ok(());
+            }
+        }
+        self.diverged = diverged;
+        self
+    }
+
+    /// Returns [`Hashes::Equal`] if all other members are a majority with equal data, and otherwise `hashes`.
+    pub(crate) fn ignoring_diverged(&self, hashes: &Hashes) -> Hashes {
+        let Hashes::Different {
+            revision,
+            hashes: by_member,
+        } = hashes
+        else {
+            return hashes.clone();
+        };
+
+        let members = self.processes.keys();
+        let others: Vec<_> = members
+            .filter(|name| !self.diverged.contains(*name))
+            .map(|name| by_member.get(name))
+            .collect();
+        let agree = others
+            .iter()
+            .all(|hash| hash.is_some() && *hash == others[0]);
+
+        if agree && is_majority(others.len(), self.processes.len()) {
+            Hashes::Equal {
+                revision: *revision,
+            }
+        } else {
+            hashes.clone()
+        }
+    }
 }
 
 /// The state of the check that pulls and runs images before a member gets them.

@@ -202,6 +202,7 @@ impl<const N: usize> ModelState<N> {
             snapshot_name: String::new(),
             snapshot: SnapshotWork::Absent,
             deep_reads: hashes(true),
+            diverged: BTreeSet::new(),
         }
     }
 

@@ -78,8 +78,15 @@ pub(crate) async fn maintain(
     let configured =
         annotate_members(apis, view, leases, history.monitor_settings(&settings)).await;
     let requested = request_data_check(apis, view, leases, update).await;
+    let verdict = reports.verdict(view.state.grants.holder().is_none());
+    let judged = annotate_members(apis, view, leases, verdict).await;
     let mut assessment = Assessment::new(&view.key.name, &history, &reports, plan, now());
-    if let Err(error) = result.and(configured).and(scheduled).and(requested) {
+    if let Err(error) = result
+        .and(configured)
+        .and(scheduled)
+        .and(requested)
+        .and(judged)
+    {
         tracing::warn!(%error, "automatic maintenance failed; retrying");
         assessment.retry(now());
     }

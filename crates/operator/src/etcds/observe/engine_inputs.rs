@@ -1,11 +1,12 @@
 //! Builds the observation for the decisions about a rolling update or a scale-in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use druid_api::TaskSnapshot;
 use druid_etcd::observe::{Members, Survey};
 use druid_operator_core::arbiter::Grant;
 use druid_operator_core::etcds::{etcd_restarts, ready, snapshot_work, task_name};
+use druid_operator_core::leases::is_diverged;
 use druid_operator_core::ops_task::Cluster;
 use druid_operator_core::render::Identity;
 use druid_operator_core::upgrade_summary::SnapshotTask;
@@ -41,7 +42,12 @@ pub(crate) async fn observation(
     view: &EtcdView<'_>,
     snapshot: &ObservedSnapshot,
 ) -> Result<Observation, ApiError> {
-    Ok(Observation {
+    let leases = view.observed.objects.leases.iter();
+    let diverged = leases
+        .filter(|lease| is_diverged(lease))
+        .map(|lease| MemberName(lease.name_any()));
+
+    let observation = Observation {
         template: view.template.clone(),
         processes: processes_with_refusals(apis, view).await?,
         etcd: view.observed.survey.etcd.clone(),
@@ -50,7 +56,9 @@ pub(crate) async fn observation(
         preparing: None,
         images: ImageCheck::NoObjection,
         deep_reads: DeepReads::Nothing,
-    })
+        diverged: BTreeSet::new(),
+    };
+    Ok(observation.with_diverged(diverged.collect()))
 }
 
 /// A pod whose sidecar refuses to start etcd looks like a hung member, which might vote. It counts as not started

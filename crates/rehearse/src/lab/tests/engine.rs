@@ -4,6 +4,7 @@ mod catch_up;
 mod remedies;
 mod slow_members;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use druid_common::clock;
@@ -59,6 +60,7 @@ impl Platform for LabPlatform {
             snapshot_name: snapshot.to_owned(),
             snapshot: self.lab.snapshots().work(snapshot),
             deep_reads,
+            diverged: BTreeSet::new(),
         })
     }
 

@@ -1,6 +1,6 @@
 //! The modeled cluster, and its conversion to an observation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use druid_upgrade::Needs;
 use druid_upgrade::etcd::cluster::{
@@ -353,6 +353,7 @@ impl Cluster {
             snapshot_name,
             snapshot,
             deep_reads: self.deep_reads(needs),
+            diverged: BTreeSet::new(),
         }
     }
 }
