@@ -1,6 +1,7 @@
 //! Tests of the Leases of `druid server` against a real API server.
 
 mod hibernation;
+mod own_backups;
 mod recovery;
 mod relay;
 

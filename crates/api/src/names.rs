@@ -73,6 +73,9 @@ pub const VERIFICATION_SCHEDULE: &str = "druid.gardener.cloud/verification-sched
 /// Annotation of an Etcd or an `EtcdOpsTask`: the full snapshot or the revision whose loss a restore accepts.
 pub const ACCEPT_LOSS: &str = "druid.gardener.cloud/accept-loss";
 
+/// Annotation of a new Etcd: the `NAMESPACE/NAME` of another Etcd, whose backups it restores and continues.
+pub const ADOPT_BACKUPS: &str = "druid.gardener.cloud/adopt-backups";
+
 /// Annotation of the webhook's certificate Secret: the operator issued the certificate and renews it.
 pub const WEBHOOK_CERTIFICATE: &str = "druid.gardener.cloud/webhook-certificate";
 

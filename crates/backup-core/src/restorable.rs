@@ -36,6 +36,7 @@ mod overlaps;
 mod prediction;
 mod ranges;
 mod refusal;
+mod reported;
 mod second_history;
 mod targeted;
 #[cfg(test)]
@@ -56,6 +57,7 @@ pub use loss::{DataLoss, InvalidLossId, Loss, LossId};
 pub use prediction::{BackupCoverage, coverage_by_name, pending_comparison, predict};
 pub use ranges::restorable_ranges;
 pub use refusal::Refusal;
+pub use reported::missing_reported_revisions;
 pub use users::{
     BackedUpUsers, FoundUsers, UserSelection, disabled_authentication, later_full_snapshots,
 };

@@ -57,6 +57,15 @@ pub fn accepted_loss(lease: &Value) -> Loss {
     Loss::from_annotation(lease["metadata"]["annotations"][ACCEPT_LOSS].as_str())
 }
 
+/// Returns the quoted command that sets an annotation of `etcd`, which is `NAMESPACE/NAME`.
+pub fn annotate_command(etcd: &str, annotation: &str, value: impl fmt::Display) -> String {
+    let selector = match etcd.split_once('/') {
+        Some((namespace, name)) => format!("{name} -n {namespace}"),
+        None => etcd.to_owned(),
+    };
+    format!("`kubectl annotate etcd {selector} --overwrite {annotation}={value}`")
+}
+
 /// The JSON field names are a stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LossReport {

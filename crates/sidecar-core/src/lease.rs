@@ -69,6 +69,11 @@ impl LeaseState {
         u64::from_str_radix(id, 16).ok().map(ClusterId)
     }
 
+    /// Returns the revision of a snapshot Lease.
+    pub fn revision(&self) -> Option<Revision> {
+        Revision::new(self.holder.as_deref()?.parse().ok()?)
+    }
+
     /// Returns whether the Lease's member has ever run.
     pub fn ran(&self) -> RunHistory {
         match self.holder {

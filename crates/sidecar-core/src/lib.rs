@@ -11,6 +11,7 @@
 //! - Communication with the operator: [`lease`], [`data_loss`], [`corruption`] and [`relay`] (calls through the Lease).
 //! - The HTTP API: [`snapshot`], [`member`] and [`metrics`]. [`druid_util::routes`] has its access rules.
 
+pub mod adoption;
 pub mod argv;
 pub mod auth;
 #[cfg(feature = "kubernetes")]

@@ -245,9 +245,14 @@ impl Api {
         // A member with unreadable data can still test the backup.
         let cluster = self.data().cluster_id().await;
         let replaced = self.seed().dir.clone();
+        // The Leases are read before the store, so a new snapshot cannot look like a missing one.
+        let reported = match self.initialization.initializer().reported_revision().await {
+            Ok(reported) => reported,
+            Err(error) => return internal_error(error),
+        };
         to_response(
             verifier
-                .restorable(target, cluster.unwrap_or_default(), replaced)
+                .restorable(target, cluster.unwrap_or_default(), replaced, reported)
                 .await,
         )
     }
@@ -637,6 +642,7 @@ mod tests {
                 RestoreTarget::default(),
                 None,
                 crate::verifier::tests::no_data(),
+                None,
             )
             .await;
         let message = result.as_ref().unwrap_err().to_string();

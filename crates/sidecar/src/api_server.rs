@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use druid_common::files::stamp::Stamp;
 use druid_common::web::{HttpClient, HttpError, Trust};
+use druid_sidecar_core::hibernation::Lookup;
 use druid_sidecar_core::kubeconfig::{DataOrFile, Kubeconfig, KubeconfigError};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request, StatusCode};
@@ -129,30 +130,40 @@ impl ApiServer {
         self.send(Method::GET, name, Bytes::new(), deadline).await
     }
 
-    /// Returns a pod, or `None` if it cannot be read.
-    pub(crate) async fn pod(&self, name: &str, deadline: Duration) -> Option<Value> {
-        let path = format!("api/v1/namespaces/{}/pods/{name}", self.namespace);
-        self.object(&path, deadline).await
+    pub(crate) async fn pod(&self, name: &str, deadline: Duration) -> Lookup {
+        self.look_up("api/v1", "pods", name, deadline).await
     }
 
-    /// Returns a `StatefulSet`, or `None` if it cannot be read.
-    pub(crate) async fn stateful_set(&self, name: &str, deadline: Duration) -> Option<Value> {
-        let path = format!(
-            "apis/apps/v1/namespaces/{}/statefulsets/{name}",
-            self.namespace
-        );
-        self.object(&path, deadline).await
+    pub(crate) async fn stateful_set(&self, name: &str, deadline: Duration) -> Lookup {
+        self.look_up("apis/apps/v1", "statefulsets", name, deadline)
+            .await
     }
 
-    async fn object(&self, path: &str, deadline: Duration) -> Option<Value> {
-        let url = format!("{}/{path}", self.access.server);
-        let request = self.request_to(&Method::GET, url, Bytes::new()).ok()?;
-        let http_client = self.http_client().ok()?;
-        let answer = http_client.send(request, deadline).await.ok()?;
-        if !answer.status.is_success() {
-            return None;
+    /// Like [`Self::lease`], for a caller that needs no error message.
+    pub(crate) async fn look_up_lease(&self, name: &str, deadline: Duration) -> Lookup {
+        self.look_up("apis/coordination.k8s.io/v1", "leases", name, deadline)
+            .await
+    }
+
+    async fn look_up(&self, group: &str, resource: &str, name: &str, deadline: Duration) -> Lookup {
+        let (server, namespace) = (&self.access.server, &self.namespace);
+        let url = format!("{server}/{group}/namespaces/{namespace}/{resource}/{name}");
+        let request = self.request_to(&Method::GET, url, Bytes::new());
+        let (Ok(request), Ok(http_client)) = (request, self.http_client()) else {
+            return Lookup::Unknown;
+        };
+        let Ok(answer) = http_client.send(request, deadline).await else {
+            return Lookup::Unknown;
+        };
+
+        match answer.status {
+            StatusCode::OK => {
+                serde_json::from_slice(&answer.body).map_or(Lookup::Unknown, Lookup::Found)
+            }
+            StatusCode::NOT_FOUND => Lookup::Missing,
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Lookup::Denied,
+            _ => Lookup::Unknown,
         }
-        serde_json::from_slice(&answer.body).ok()
     }
 
     /// Applies a merge patch to a Lease.

@@ -10,6 +10,7 @@ use druid_backup_core::restorable::coverage_by_name;
 use druid_backup_core::timeline::{SelectError, TimelineSelector};
 use druid_common::cancellation::CancelOnDrop;
 use druid_etcd_format::Revision;
+use druid_sidecar_core::adoption::{ForeignBackups, require_own_backups};
 use druid_sidecar_core::continuity::{self, LocalHistory, TaskHold};
 use druid_sidecar_core::initialize::StoreState;
 use druid_store::location::Location;
@@ -47,6 +48,8 @@ enum ContestedStore {
     Timeline(#[from] SelectError),
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
+    #[error(transparent)]
+    Foreign(#[from] ForeignBackups),
 }
 
 #[derive(Clone, Debug)]
@@ -59,9 +62,28 @@ pub(crate) struct StoreBackups {
 impl StoreBackups {
     /// Lists the store and returns its latest revision.
     pub(crate) async fn newest(&self) -> StoreState {
+        self.state(|listing| self.own_timeline(listing)).await
+    }
+
+    /// Like [`Self::newest`], for a member that has never run. `adopted` is the Etcd whose backups it may take over.
+    pub(crate) async fn newest_at_first_start(&self, adopted: Option<&str>) -> StoreState {
+        self.state(|listing| {
+            let listing = self.own_timeline(listing)?;
+            if let Some(etcd) = &self.restorer.writer {
+                require_own_backups(&listing, etcd, adopted)?;
+            }
+            Ok(listing)
+        })
+        .await
+    }
+
+    async fn state(
+        &self,
+        select: impl FnOnce(&Listing) -> Result<Listing, ContestedStore>,
+    ) -> StoreState {
         let skipped_up_to = self.restorer.dir.left_in_store();
         match (list(&self.location).await, skipped_up_to) {
-            (Ok(listing), Ok(skipped_up_to)) => match self.own_timeline(&listing) {
+            (Ok(listing), Ok(skipped_up_to)) => match select(&listing) {
                 Ok(listing) => without_skipped_revisions(store_state(&listing), skipped_up_to),
                 Err(error) => StoreState::Contested(error.to_string()),
             },

@@ -144,6 +144,8 @@ pub(crate) struct Initializer {
     pub(crate) bootstrap: Option<Bootstrap>,
     pub(crate) seed: Arc<Seed>,
     pub(crate) snapshot_leases: Option<Names>,
+    /// `<namespace>/<Etcd name>`.
+    pub(crate) writer: Option<String>,
     /// Whether a restore or a rejoin waits for the member Lease.
     pub(crate) requires_lease: bool,
     pub(crate) accept_empty_store: bool,

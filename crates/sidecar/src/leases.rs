@@ -8,6 +8,7 @@ use druid_backup_core::timeline::TimelineId;
 use druid_common::clock;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
+use druid_sidecar_core::adoption::adopted_etcd;
 use druid_sidecar_core::data_loss::{DataPolicy, LossReport, accepted_loss};
 use druid_sidecar_core::discovery::{LastRun, Responder};
 use druid_sidecar_core::initialize::LeaseInstruction;
@@ -56,6 +57,8 @@ pub(super) struct MemberLease {
     pub(super) last_run: LastRun,
     pub(super) data_policy: DataPolicy,
     pub(super) accepted_loss: Loss,
+    /// The Etcd whose backups this member may restore at its first start.
+    pub(super) adopted_etcd: Option<String>,
     pub(super) identity: LeaseIdentity,
 }
 
@@ -108,6 +111,7 @@ impl Leases {
             last_run: LastRun::default(),
             data_policy: DataPolicy::Protected,
             accepted_loss: Loss::Refused,
+            adopted_etcd: None,
         };
         let Some(api) = &self.api else {
             return unread(
@@ -124,6 +128,7 @@ impl Leases {
                 last_run: LastRun::of(&lease),
                 data_policy: DataPolicy::from_lease(&lease),
                 accepted_loss: accepted_loss(&lease),
+                adopted_etcd: adopted_etcd(&lease),
                 identity: LeaseIdentity::from_lease(&lease),
             },
             // The operator may create the Lease after the pod.
@@ -179,6 +184,29 @@ impl Leases {
         let full = LeaseState::of(&api.lease(&names.full, self.deadline).await.ok()?);
         let delta = LeaseState::of(&api.lease(&names.delta, self.deadline).await.ok()?);
         lease::backed_up(cluster, &member, &full, &delta)
+    }
+
+    /// Returns the highest revision in the snapshot Leases. A Lease that is missing or outside the Role reports none.
+    pub(super) async fn reported(&self, names: &Names) -> Result<Option<Revision>, ApiError> {
+        let Some(api) = &self.api else {
+            return Ok(None);
+        };
+
+        let mut highest = None;
+        for name in [&names.full, &names.delta] {
+            match api.lease(name, self.deadline).await {
+                Ok(lease) => highest = highest.max(LeaseState::of(&lease).revision()),
+                Err(
+                    ApiError::NoLease { .. }
+                    | ApiError::Status {
+                        status: StatusCode::FORBIDDEN,
+                        ..
+                    },
+                ) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(highest)
     }
 
     /// Reports the progress of a recovery order. A failed report is retried until it is written or obsolete, because

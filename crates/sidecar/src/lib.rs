@@ -314,6 +314,7 @@ impl Prepared {
         let services =
             backup_services::services(args, &shared, restorer, bootstrap.clone(), tasks)?;
         let initialization = Arc::new(Initialization::new(Initializer {
+            writer: environment.writer(),
             source: shared.source.clone(),
             clients: Arc::clone(&shared.clients),
             members: Members::new(Arc::clone(&shared.clients), Arc::clone(&shared.leases)),

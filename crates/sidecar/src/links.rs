@@ -113,7 +113,7 @@ impl LinkGate {
         let own_name = self.source.member_config().ok()?.name;
         let prefix = own_name.0.strip_suffix(self.source.pod_name()?)?;
         let pod = member.name.0.strip_prefix(prefix)?;
-        self.leases.api()?.pod(pod, POD_TIMEOUT).await
+        self.leases.api()?.pod(pod, POD_TIMEOUT).await.found()
     }
 
     /// Returns `None` if the member does not respond. Another member may have its previous address.

@@ -108,7 +108,7 @@ async fn correct_once(clients: &Clients, source: &Source) -> Result<bool, Update
 /// Reads the port of etcd-wrapper from this pod, because only the etcd container receives it as a flag.
 pub(super) async fn wrapper_port(leases: &Leases, source: &Source) -> u16 {
     if let Some((api, name)) = leases.api().zip(source.pod_name()) {
-        if let Some(pod) = api.pod(name, DEADLINE).await {
+        if let Some(pod) = api.pod(name, DEADLINE).await.found() {
             return wrapper_port_of(&pod).unwrap_or(DEFAULT_WRAPPER_PORT);
         }
         tracing::warn!(

@@ -18,8 +18,11 @@ mod rewind;
 use std::sync::Arc;
 
 use druid_backup_core::point::Target;
+use druid_backup_core::restorable::{DataLoss, LossId};
 use druid_backup_core::timeline::Reason;
+use druid_etcd_format::Revision;
 use druid_sidecar_core::backup_report::RestoreReport;
+use druid_sidecar_core::data_loss::{ACCEPT_LOSS, annotate_command};
 use druid_sidecar_core::initialize::{Action, LeaseInstruction, Probe};
 use druid_sidecar_core::recovery::{Instruction, Order, OrderProgress, OrderRecord, SeedOutcome};
 use jiff::Timestamp;
@@ -164,8 +167,8 @@ impl Initializer {
         Ok(Executed::Completely)
     }
 
-    /// Continues with the local data at a bumped revision. The cluster is down, so it starts without the bump rather
-    /// than not at all, provided that etcd can start on the data.
+    /// Continues with the local data at a bumped revision. Without the bump, clients can see the revisions of lost writes
+    /// again, and their watches miss changes. A failed bump is therefore retried, unless the user accepts that.
     async fn fork(
         &self,
         instruction: &Instruction,
@@ -178,11 +181,34 @@ impl Initializer {
             self.require_startable_data().await?;
         }
 
-        match self.apply_wal_and_bump(instruction, config).await {
+        let request = restore_request(instruction, Reason::Recovery);
+        let unbumped = DataLoss {
+            id: LossId::Revision(request.seen),
+            description: "watches can miss changes".to_owned(),
+        };
+        let may_omit_bump = request.accepted.accepts(&unbumped)
+            || self.accepted_loss(config).await.accepts(&unbumped);
+
+        // A replay that never ends cannot fail, so the end of the task counts as a failure too.
+        let bumped = if may_omit_bump && instruction.revokes.is_some() {
+            Err(SeedError::TaskEnded)
+        } else {
+            self.apply_wal_and_bump(request.seen, config).await
+        };
+
+        match bumped {
             Ok(None) => return Ok(Executed::UntilReplay),
             Ok(Some(report)) => self.record_outcome(journal, &report).await?,
             Err(error) => {
                 self.require_startable_data().await?;
+                if !may_omit_bump {
+                    let etcd = self.writer.as_deref().unwrap_or("NAME");
+                    return Err(InitError::RevisionBump {
+                        command: annotate_command(etcd, ACCEPT_LOSS, unbumped.id),
+                        loss: unbumped,
+                        source: Box::new(error),
+                    });
+                }
                 tracing::error!(
                     why = error.to_string(),
                     "revision bump failed; continuing without it"
@@ -209,21 +235,17 @@ impl Initializer {
         Err(InitError::CorruptSeed(why.to_owned()))
     }
 
-    /// Returns `None` if etcd must apply the WAL first. A revoked order gets no bump.
+    /// Returns `None` if etcd must apply the WAL first.
     async fn apply_wal_and_bump(
         &self,
-        instruction: &Instruction,
+        seen: Revision,
         config: &MemberConfig,
     ) -> Result<Option<RestoreReport>, SeedError> {
-        if instruction.revokes.is_some() {
-            return Err(SeedError::TaskEnded);
-        }
         let Some(applied) = self.seed.apply_wal(ReplayOn::Survivor).await? else {
             return Ok(None);
         };
 
         let member = RestoredMember::from(config);
-        let seen = restore_request(instruction, Reason::Recovery).seen;
         let staged = self
             .seed
             .blocking(move |seed, runtime| {
@@ -263,6 +285,7 @@ fn restore_request(instruction: &Instruction, reason: Reason) -> RestoreRequest 
             reason,
             task: plan.task,
             seen: plan.seen,
+            reported: None,
             accepted: plan.loss,
             restores_users: plan.restores_users,
         },

@@ -30,7 +30,7 @@ use druid_etcd::data_dir::{DataDir, DataDirError, StagedDataDir};
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::{Identity, IdentityError, InitialCluster};
 use druid_sidecar_core::backup_report::RestoreReport;
-use druid_sidecar_core::data_loss::ACCEPT_LOSS;
+use druid_sidecar_core::data_loss::{ACCEPT_LOSS, annotate_command};
 use druid_sidecar_core::recovery::test_restore::RestoreTarget;
 use druid_store::StoreError;
 use druid_store::location::Location;
@@ -69,6 +69,8 @@ pub(crate) struct RestoreRequest {
     pub(crate) task: Option<TaskFingerprint>,
     /// The highest revision that a client is known to have seen.
     pub(crate) seen: Revision,
+    /// The revision that the snapshot Leases report as backed up, if the restore must reach it.
+    pub(crate) reported: Option<Revision>,
     pub(crate) accepted: Loss,
     /// Whether the users and roles return to those of the full snapshot.
     pub(crate) restores_users: bool,
@@ -82,6 +84,7 @@ impl RestoreRequest {
             reason: Reason::Restore,
             task: None,
             seen: Revision::FIRST,
+            reported: None,
             accepted: Loss::Refused,
             restores_users: false,
         }
@@ -134,7 +137,7 @@ pub(super) enum RestorerError {
     Fork(#[from] ForkError),
     /// The command precedes the description, which a condition may truncate.
     #[error(
-        "the backup is damaged; to restore it with a data loss, run {command}; the loss: {loss}"
+        "the backup is incomplete; to restore it with a data loss, run {command}; the loss: {loss}"
     )]
     Loss { loss: DataLoss, command: String },
     #[error(transparent)]
@@ -188,11 +191,8 @@ impl Restorer {
             return error.into();
         };
 
-        let command = match self.writer.as_deref().and_then(|it| it.split_once('/')) {
-            Some((namespace, etcd)) if self.has_lease => format!(
-                "`kubectl annotate etcd {etcd} -n {namespace} --overwrite {ACCEPT_LOSS}={}`",
-                loss.id
-            ),
+        let command = match &self.writer {
+            Some(etcd) if self.has_lease => annotate_command(etcd, ACCEPT_LOSS, loss.id),
             Some(_) | None => "`druid initialize` with the same flags and --accept-loss".to_owned(),
         };
         RestorerError::Loss { loss, command }
@@ -224,6 +224,7 @@ impl Restorer {
             task: request.task,
             writer: self.writer.clone(),
             seen: request.seen,
+            reported: request.reported,
             accepted: request.accepted,
             limits,
         }

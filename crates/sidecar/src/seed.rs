@@ -220,6 +220,7 @@ impl Seed {
             task: None,
             writer: self.store.as_ref().and_then(|store| store.writer.clone()),
             seen: seen.max(applied.revision),
+            reported: None,
             // The recovery continues with this data in any case, and the bump loses nothing that the data has.
             accepted: Loss::Accepted,
             limits: fork::ForkLimits::default(),

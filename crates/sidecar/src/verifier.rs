@@ -141,19 +141,27 @@ impl Verifier {
 
     /// Runs a test restore for a member of `cluster`. Returns `revision`, `point`, `cluster`, `base`, `deltas`,
     /// `writtenAt` of the last snapshot, and the database's `bytes`. Fails with [`NoSnapshot::Damaged`] if the content
-    /// of the store prevents the restore. `loss` has the keys or users that the result lacks. `replaced` is the member's data.
+    /// of the store prevents the restore. `loss` has what the result lacks. `replaced` is the member's data, and
+    /// `reported` the revision in the snapshot Leases.
     pub(crate) async fn restorable(
         &self,
         wanted: RestoreTarget,
         cluster: Option<ClusterId>,
         replaced: DataDir,
+        reported: Option<Revision>,
     ) -> Result<Value, NoSnapshot> {
         self.run_exclusively(move |this, runtime, listing| {
+            let own = own_timeline(listing.timelines(), this.writer.as_deref(), cluster);
             let timeline = match wanted.timeline {
                 Some(wanted) => listing.timelines().find(wanted),
-                None => own_timeline(listing.timelines(), this.writer.as_deref(), cluster),
+                None => own.clone(),
             };
             let timeline = timeline.map_err(BackupDamage::Timeline)?;
+
+            // An earlier point or an abandoned timeline is meant to end below the Leases.
+            let wants_newest = wanted.target() == Target::Latest && own == Ok(timeline);
+            let reported = if wants_newest { reported } else { None };
+
             let listing = listing.on(timeline);
             let meter = Meter::new(Channel::Log);
             let users = users(wanted.restores_users, &replaced);
@@ -196,7 +204,7 @@ impl Verifier {
                 "bytes": replayed.bytes,
                 "baseBytes": replayed.base.bytes,
                 "warning": warning(&replayed, &replaced),
-                "loss": replayed.loss_in_snapshots(),
+                "loss": replayed.loss(&listing, reported),
             }))
         })
         .await
@@ -373,7 +381,7 @@ pub(crate) mod tests {
         store.reached.acquire().await.unwrap().forget();
         assert!(matches!(
             verifier
-                .restorable(RestoreTarget::default(), None, no_data())
+                .restorable(RestoreTarget::default(), None, no_data(), None)
                 .await,
             Err(NoSnapshot::Busy)
         ));
@@ -382,7 +390,7 @@ pub(crate) mod tests {
         assert!(first.await.unwrap_err().is_cancelled());
         assert!(matches!(
             verifier
-                .restorable(RestoreTarget::default(), None, no_data())
+                .restorable(RestoreTarget::default(), None, no_data(), None)
                 .await,
             Err(NoSnapshot::Busy)
         ));
@@ -395,7 +403,7 @@ pub(crate) mod tests {
         };
         assert!(matches!(read, Err(NoSnapshot::Failed(_))), "{read:?}");
         let restorable = verifier
-            .restorable(RestoreTarget::default(), None, no_data())
+            .restorable(RestoreTarget::default(), None, no_data(), None)
             .await;
         assert!(
             matches!(restorable, Err(NoSnapshot::Damaged(_))),
@@ -443,7 +451,7 @@ pub(crate) mod tests {
     async fn full_disk_is_not_reported_as_a_corrupt_backup() {
         let spool = tempfile::tempdir().unwrap();
         genuine(spool.path())
-            .restorable(RestoreTarget::default(), None, no_data())
+            .restorable(RestoreTarget::default(), None, no_data(), None)
             .await
             .unwrap();
         let output = Command::new("sh")
@@ -466,7 +474,7 @@ pub(crate) mod tests {
     async fn in_the_child_there_is_no_room() {
         let spool = std::env::var(CRAMPED).unwrap();
         let tried = genuine(Path::new(&spool))
-            .restorable(RestoreTarget::default(), None, no_data())
+            .restorable(RestoreTarget::default(), None, no_data(), None)
             .await;
         let Err(NoSnapshot::Failed(why)) = tried else {
             panic!("{tried:?}");

@@ -79,7 +79,7 @@ fn follower_stops_at_once_although_its_status_requires_a_password() {
     follower.signal_etcd(Signal::SIGTERM);
     follower.etcd_ended();
 
-    assert!(follower.log("etcd").contains("the Etcd is hibernating"));
+    assert!(follower.log("etcd").contains("all members are stopping"));
     assert!(signaled_at.elapsed() < LEADER_WAIT);
 }
 

@@ -97,7 +97,7 @@ pub fn restore(
     }
     let replayed = while_flushing(&building, into, |file| {
         let replayed = database::replay(source, &plan, file, into.same_volume(), progress)?;
-        replayed.require_accepted(source.listing, source.loss)?;
+        replayed.require_accepted(source.listing, None, source.loss)?;
         verify_database(&reader(file)?, replayed.report.revision, progress)
             .map_err(RestoreDirError::ReadBack)?;
         Ok(replayed)

@@ -17,10 +17,11 @@ use druid_backup_core::raft_index::{StartInputs, highest_start, recorded_start};
 use druid_backup_core::replay::{Plan, ReplayReport};
 use druid_backup_core::restorable::{
     DataLoss, Loss, LossId, Read, ReadSoFar, Refusal, RestoreRequest, RestoreStep, Route,
-    describe_corrupt_base,
+    describe_corrupt_base, missing_reported_revisions,
 };
 use druid_backup_core::timeline::Timeline;
 use druid_common::clock;
+use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::{DrainError, PageSize, Sink, StreamingWriter};
 use druid_etcd_format::snapshot_file::SnapshotSummary;
 use druid_store::{ErrorKind, StoreError};
@@ -78,7 +79,7 @@ impl Replayed {
     }
 
     /// Returns the keys and the users that the new database lacks although it has reached its last revision.
-    pub fn loss_in_snapshots(&self) -> Option<DataLoss> {
+    fn loss_in_snapshots(&self) -> Option<DataLoss> {
         let base = &self.chain.base.key;
         let missing_keys = self.missing_data().map(|findings| DataLoss {
             id: LossId::of_snapshot(&base.name),
@@ -109,6 +110,7 @@ impl Replayed {
     pub(super) fn require_accepted(
         &self,
         listing: &Listing,
+        reported: Option<Revision>,
         accepted: Loss,
     ) -> Result<(), RestoreError> {
         if accepted == Loss::Accepted {
@@ -116,18 +118,29 @@ impl Replayed {
         }
         self.require_proven_time(listing)?;
 
+        match self.loss(listing, reported) {
+            Some(loss) if !accepted.accepts(&loss) => Err(RestoreError::Loss(loss)),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns everything that the new database lacks. `reported` is the last revision that the store is known to have had.
+    pub fn loss(&self, listing: &Listing, reported: Option<Revision>) -> Option<DataLoss> {
+        let reached = self.point.revision;
+        let missing_snapshots =
+            reported.and_then(|reported| missing_reported_revisions(listing, reached, reported));
+
         let last_stored = listing
             .timelines()
             .get(self.point.timeline)
             .and_then(Timeline::last);
         let missing_end = self.lost.as_ref().map(|loss| DataLoss {
-            id: LossId::Revision(last_stored.unwrap_or(self.point.revision)),
+            id: LossId::Revision(last_stored.unwrap_or(reached)),
             description: loss.pending_loss(),
         });
-        match DataLoss::join(missing_end.into_iter().chain(self.loss_in_snapshots())) {
-            Some(loss) if !accepted.accepts(&loss) => Err(RestoreError::Loss(loss)),
-            Some(_) | None => Ok(()),
-        }
+
+        let losses = [missing_snapshots, missing_end, self.loss_in_snapshots()];
+        DataLoss::join(losses.into_iter().flatten())
     }
 }
 

@@ -59,6 +59,8 @@ pub struct Fork<'a> {
     pub writer: Option<String>,
     /// The highest revision known from outside the stores.
     pub seen: Revision,
+    /// The revision that was reported as backed up. Ending below it is a loss.
+    pub reported: Option<Revision>,
     /// The loss with which the new cluster may start. That of the source decides only how far the replay goes, so that a refusal
     /// can describe everything that is lost.
     pub accepted: Loss,
@@ -221,7 +223,7 @@ pub fn build(
     let replayed = data_dir::while_flushing(&building, into, |file| {
         let directory = into.same_volume();
         let replayed = database::replay(source, &plan, file, directory, progress)?;
-        replayed.require_accepted(source.listing, fork.accepted)?;
+        replayed.require_accepted(source.listing, fork.reported, fork.accepted)?;
         Ok(replayed)
     })?;
     fork.limits.require_runnable(&replayed)?;

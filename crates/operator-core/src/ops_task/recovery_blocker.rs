@@ -109,11 +109,17 @@ pub enum RecoveryBlocker {
     )]
     UnknownHistory { member: MemberName, why: String },
     #[error(
-        "only the backup has the latest writes, but it is damaged; to restore it with a data loss, repeat kubectl druid \
+        "no member has the latest writes, and the backup is incomplete; to accept the data loss, repeat kubectl druid \
          recover with --allow-data-loss, or create a task with the annotation {ACCEPT_LOSS}={id}; the loss: {0}",
         id = .0.id
     )]
     IncompleteBackup(DataLoss),
+    #[error(
+        "only {0} has the latest writes, but a hash comparison has shown that its data differs from the majority; to \
+         continue with that data, repeat kubectl druid recover with --allow-data-loss; to give up the writes that \
+         only {0} has, delete its PVC and its pod first"
+    )]
+    DivergedSeed(MemberName),
     #[error("{0}; no member was stopped")]
     RestoreRefused(String),
     #[error(
@@ -140,9 +146,10 @@ impl RecoveryBlocker {
             | Self::RunsOnLostPvc(_) => "ERR_MEMBERS_NOT_HELD",
             Self::BrokenDisk { .. } => "ERR_DISK_BROKEN",
             Self::OutsideMembers(_) | Self::RivalTask(_) => "ERR_CLUSTER_SHARED",
-            Self::TwoClusters(_, _) | Self::NoData | Self::IncompleteBackup(_) => {
-                "ERR_NOTHING_TO_RECOVER_FROM"
-            }
+            Self::TwoClusters(_, _)
+            | Self::NoData
+            | Self::IncompleteBackup(_)
+            | Self::DivergedSeed(_) => "ERR_NOTHING_TO_RECOVER_FROM",
             Self::SeedTimeout(_) | Self::JoinTimeout(_) | Self::HashMismatch(_) => "ERR_RECOVERY",
             Self::RestoreRefused(_) => "ERR_RESTORE_REFUSED",
             Self::RestoreFailed { .. } => "ERR_RESTORE",
@@ -166,6 +173,7 @@ impl RecoveryBlocker {
             | Self::TwoClusters(_, _)
             | Self::NoData
             | Self::IncompleteBackup(_)
+            | Self::DivergedSeed(_)
             | Self::SeedTimeout(_)
             | Self::JoinTimeout(_)
             | Self::UnknownHistory { .. }
@@ -193,9 +201,10 @@ impl RecoveryBlocker {
             | Self::RunsOnLostPvc(_) => "failed to put members on hold",
             Self::BrokenDisk { .. } => "a member's disk is broken",
             Self::OutsideMembers(_) | Self::RivalTask(_) => "cluster is shared with another etcd",
-            Self::TwoClusters(_, _) | Self::NoData | Self::IncompleteBackup(_) => {
-                "nothing to recover from"
-            }
+            Self::TwoClusters(_, _)
+            | Self::NoData
+            | Self::IncompleteBackup(_)
+            | Self::DivergedSeed(_) => "nothing to recover from",
             Self::SeedTimeout(_) | Self::JoinTimeout(_) => "cluster did not become ready in time",
             Self::HashMismatch(_) => "members' data differs",
             Self::RestoreRefused(_) => "restore was refused",

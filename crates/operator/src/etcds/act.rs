@@ -3,11 +3,11 @@
 //! An action gets a client, read-only inputs and at most its own cache, and returns its result. The step that calls
 //! the action records that result: no action gets the state writer.
 
-pub(super) mod accepted_loss;
 pub(super) mod auth;
 pub(super) mod broken_pods;
 pub(super) mod budget;
 pub(super) mod children;
+pub(super) mod consent;
 pub(super) mod current_revision;
 pub(super) mod data_policy;
 pub(super) mod fence;

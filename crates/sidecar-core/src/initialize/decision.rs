@@ -217,8 +217,8 @@ pub enum Refusal {
     /// A new Etcd and one that was recreated without its volumes look the same, so the message has a remedy for each.
     #[error(
         "the store prefix already has backups, but this member has no usable data ({why}) and reaches no cluster \
-         with a quorum; for a new cluster, set spec.backup.store.prefix to an unused prefix; to continue the \
-         existing cluster, start enough other members for a quorum, or, if they are lost, run kubectl druid recover"
+         with a quorum; for a new cluster, set spec.backup.store.prefix to an unused prefix, and \
+         spec.bootstrap for a clone; to continue the existing cluster, start enough other members for a quorum, or, if they are lost, run kubectl druid recover"
     )]
     PrefixInUse { why: String },
     /// An interrupted recovery order cannot be completed, because that would create a second cluster.

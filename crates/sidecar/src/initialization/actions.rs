@@ -13,12 +13,14 @@ use druid_backup_core::point::Point;
 use druid_backup_core::restorable::Loss;
 use druid_backup_core::timeline::{Reason, TimelineId};
 use druid_common::clock;
+use druid_etcd_format::Revision;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::corruption::CorruptData;
 use druid_sidecar_core::initialize::{Action, LocalData, OnDemand, Probe};
 use druid_sidecar_core::metrics::{Restore, Work};
 
 use super::{InitError, Initializer, RestoreFailure};
+use crate::api_server::ApiError;
 use crate::blocking::blocking;
 use crate::bootstrap::BootstrapError;
 use crate::data::{DataError, warn_if_unsaved};
@@ -117,6 +119,15 @@ impl Initializer {
             request.seen = request.seen.max(database);
         }
 
+        // A restore task has its own target, and its test restore has made this check.
+        if request.reason == Reason::Restore {
+            request.reported = self
+                .reported_revision()
+                .await
+                .map_err(RestoreFailure::SnapshotLeases)?;
+            request.seen = request.seen.max(request.reported.unwrap_or(request.seen));
+        }
+
         if request.accepted == Loss::Refused {
             request.accepted = self.accepted_loss(config).await;
         }
@@ -137,8 +148,20 @@ impl Initializer {
             .await
     }
 
+    /// Returns the revision that the snapshot Leases report as backed up.
+    pub(crate) async fn reported_revision(&self) -> Result<Option<Revision>, ApiError> {
+        let Some(names) = &self.snapshot_leases else {
+            return Ok(None);
+        };
+        match self.leases.reported(names).await {
+            // The API server may depend on this etcd.
+            Err(_) if !self.requires_lease => Ok(None),
+            reported => reported,
+        }
+    }
+
     /// Returns the loss that `druid initialize --accept-loss` or the Etcd's annotation accepts.
-    async fn accepted_loss(&self, config: &MemberConfig) -> Loss {
+    pub(crate) async fn accepted_loss(&self, config: &MemberConfig) -> Loss {
         if self.accepts_loss {
             return Loss::Accepted;
         }

@@ -1,5 +1,6 @@
 //! The failures of an initialization. Their messages are logged, and written to the member Lease.
 
+use druid_backup_core::restorable::DataLoss;
 use druid_etcd as etcd;
 use druid_sidecar_core::initialize::Refusal;
 use thiserror::Error;
@@ -42,6 +43,15 @@ pub(crate) enum InitError {
         "etcd cannot start on the data ({0}); repeat the recovery, which then selects other data"
     )]
     CorruptSeed(String),
+    /// The command precedes the cause, which a condition may truncate.
+    #[error(
+        "the revision bump failed, and is retried; to start without it, although {loss}, run {command}; the cause: {source}"
+    )]
+    RevisionBump {
+        loss: DataLoss,
+        command: String,
+        source: Box<SeedError>,
+    },
     #[error("cannot join the cluster: {0}")]
     Join(#[source] etcd::Error),
     #[error(
@@ -70,6 +80,8 @@ pub(crate) enum InitError {
 pub(crate) enum RestoreFailure {
     #[error("no backup store is configured")]
     NoStore,
+    #[error("cannot read which revision the snapshot Leases report as backed up: {0}")]
+    SnapshotLeases(#[source] ApiError),
     #[error(transparent)]
     TestedRevision(SeedError),
     #[error(transparent)]

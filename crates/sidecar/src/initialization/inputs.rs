@@ -30,6 +30,7 @@ impl Initializer {
         let started_at = Instant::now();
         let lease = self.read_lease(config).await?;
         let mut last_run = lease.last_run;
+        let adopted_etcd = lease.adopted_etcd.clone();
         let mut inputs = self.initial_inputs(config, lease, request).await?;
 
         let mut requested = Vec::new();
@@ -48,7 +49,12 @@ impl Initializer {
                 Probe::Rebuilt => {
                     inputs.rebuilt_revision = self.data.revision_after_rebuild().await?;
                 }
-                Probe::Store => inputs.store = self.probe_store(config, &inputs, store_cache).await,
+                Probe::Store => {
+                    let adopted = adopted_etcd.as_deref();
+                    inputs.store = self
+                        .probe_store(config, &inputs, adopted, store_cache)
+                        .await;
+                }
                 Probe::History(reached) => {
                     inputs.backup_history = self
                         .probe_backup_history(&inputs.store, reached, store_cache)

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use druid_backup_core::history::History;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::initialize::{LocalData, OnDemand, StartInputs, StoreState};
+use druid_sidecar_core::lease::RunHistory;
 use tokio::time::timeout;
 
 use super::Initializer;
@@ -49,6 +50,7 @@ impl Initializer {
         &self,
         config: &MemberConfig,
         inputs: &StartInputs,
+        adopted_etcd: Option<&str>,
         cache: &mut StoreCache,
     ) -> StoreState {
         let Some(backups) = &self.backups else {
@@ -59,7 +61,10 @@ impl Initializer {
         let is_repeated = inputs.store != StoreState::NotYet;
         let has_data = matches!(inputs.data, LocalData::Readable { .. });
 
-        if is_repeated || !has_data {
+        // Several members never restore without an order.
+        if !has_data && inputs.run_history == RunHistory::Never && !inputs.has_peers() {
+            backups.newest_at_first_start(adopted_etcd).await
+        } else if is_repeated || !has_data {
             backups.newest().await
         } else if inputs.has_peers() {
             self.list_for_member_with_peers(config, backups, cache)

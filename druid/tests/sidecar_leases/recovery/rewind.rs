@@ -368,6 +368,34 @@ fn fork_applies_the_wal_before_the_bump(name: &'static str, release: Release) {
 }
 
 #[test]
+fn seed_serves_without_a_bump_only_if_that_is_accepted() {
+    let mut it = Single::start("bump-refused", V3_5_27);
+    let (last, present) = (put(it.member(), "a", "1"), everything(it.member()));
+    // A restore fails if it cannot remove the leftover of an earlier one, which must be a directory.
+    let data_dir = it.member().data_dir();
+    fs::write(data_dir.with_added_extension("part-0123456789abcdef"), "").unwrap();
+
+    let fork = json!({"task": "t", "order": "Fork", "plan": {"seen": 500}});
+    let report = it.execute(&fork, "failed").to_string();
+    let annotation = "druid.gardener.cloud/accept-loss=500";
+    assert!(report.contains(annotation), "{report}");
+    assert!(!it.member().is_ready());
+
+    let annotate = [
+        "annotate",
+        "lease",
+        "a-0",
+        annotation,
+        "-n",
+        it.namespace.name,
+    ];
+    it.namespace.cluster.kubectl(&annotate);
+    it.execute(&fork, "done");
+    assert_eq!(everything(it.member()), present);
+    assert_eq!(put(it.member(), "b", "2"), last + 1);
+}
+
+#[test]
 fn seed_keeps_every_write_if_the_bump_fails() {
     let mut it = Single::start("fork-fails", V3_5_27);
     let (last, present) = (put(it.member(), "a", "1"), everything(it.member()));
@@ -384,7 +412,7 @@ fn seed_keeps_every_write_if_the_bump_fails() {
     });
     assert!(!it.member().data_dir().with_file_name("wal-replay").exists());
     let report = it.execute(
-        &json!({"task": "t", "order": "Hold", "revokes": "Fork"}),
+        &json!({"task": "t", "order": "Hold", "revokes": "Fork", "plan": {"seen": 500, "loss": "Accepted"}}),
         "done",
     );
     assert!(it.member().log("server").contains("revision bump failed"));

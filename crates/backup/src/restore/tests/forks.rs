@@ -27,6 +27,7 @@ pub(super) fn to(destination: &Location, reason: Reason) -> Fork<'_> {
         task: None,
         writer: Some(WRITER.to_owned()),
         seen: Revision::FIRST,
+        reported: None,
         accepted: Loss::Refused,
         limits: ForkLimits::default(),
     }

@@ -42,7 +42,7 @@ pub(super) const MIN_TEST_RESTORES: u32 = 2;
 pub struct Recovery {
     /// Whether to proceed although the backup or an unavailable member may have newer data.
     pub allow_data_loss: bool,
-    /// The loss in a corrupt full snapshot that the task's annotation accepts.
+    /// The loss that the task's annotation accepts.
     pub annotated_loss: Loss,
     /// Whether rejoining members get new volumes.
     pub remove_volumes: bool,

@@ -3,11 +3,12 @@
 //! A sidecar follows an instruction only before etcd starts. A hold instruction therefore names the member's current pod,
 //! which the operator then deletes. The report of the new pod proves that the member's etcd is stopped.
 
+use druid_sidecar_core::data_loss::{ACCEPT_LOSS, annotate_command};
 use druid_sidecar_core::recovery::{Instruction, Order};
 
 use super::source::select_seed;
 use super::step::Instructions;
-use super::stop_order::members_to_keep;
+use super::stop_order::{loss_without_catch_up, members_to_keep};
 use super::{
     Decision, MemberResources, Recovery, RecoveryBlocker, RecoveryCluster, RecoveryInputs,
     RecoveryStep,
@@ -44,9 +45,7 @@ impl Recovery {
         // Only the stop order leaves a member without a hold.
         let has_hold = |member: &MemberResources| member.instruction_of(cluster.task).is_some();
         if !cluster.resources.values().all(has_hold) {
-            return Ok(RecoveryStep::Wait(
-                "a member with intact data to catch up".to_owned(),
-            ));
+            return Ok(RecoveryStep::Wait(self.describe_stop_order(inputs)));
         }
 
         if let Some(unreported) =
@@ -69,13 +68,30 @@ impl Recovery {
         }
     }
 
+    /// Describes what the members without a hold are waiting for.
+    fn describe_stop_order(&self, inputs: &RecoveryInputs<'_>) -> String {
+        let cluster = &inputs.cluster;
+        if cluster.resources.values().all(|member| member.is_corrupt) {
+            return "the followers to stop".to_owned();
+        }
+
+        let awaited = "a member with intact data to catch up";
+        match (&self.restore, loss_without_catch_up(cluster)) {
+            (Some(restore), Some(loss)) if !inputs.within(self.stop_timeout) => format!(
+                "{awaited}; to continue although {loss}, run {}",
+                annotate_command(&restore.etcd, ACCEPT_LOSS, loss.id)
+            ),
+            _ => awaited.to_owned(),
+        }
+    }
+
     /// Returns the hold instructions that are due.
     pub(super) fn hold_instructions(&self, inputs: &RecoveryInputs<'_>) -> Instructions {
         let cluster = &inputs.cluster;
         let is_overdue = !inputs.within(self.stop_timeout);
 
         let kept = match self.restore {
-            Some(_) => members_to_keep(cluster, is_overdue),
+            Some(_) => members_to_keep(cluster, is_overdue, self.accepted_loss()),
             None => Vec::new(),
         };
 

@@ -1,6 +1,8 @@
 //! The Kubernetes resources of a member during a recovery: its pod, its PVC, and its Lease, which carries the
 //! operator's instructions and the sidecar's reports.
 
+use druid_backup_core::restorable::Loss;
+use druid_sidecar_core::data_loss::accepted_loss;
 use druid_sidecar_core::recovery::{
     Instruction, MemberData, Order, OrderProgress, OrderReport, OrderStage,
 };
@@ -8,7 +10,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::leases::scan_report;
+use crate::leases::{is_diverged, scan_report};
 use crate::pods::ready;
 
 /// The pod, PVC and Lease of a member.
@@ -20,6 +22,10 @@ pub struct MemberResources {
     pub lost: Option<String>,
     /// Whether a scan has found the member's database corrupt.
     pub is_corrupt: bool,
+    /// Whether a hash comparison has shown that the member's data differs from the majority.
+    pub is_diverged: bool,
+    /// The Etcd's annotation `accept-loss`. Unlike that of the task, it takes effect while the task runs.
+    pub accepted_loss: Loss,
     /// The operator's instruction in the Lease.
     pub instruction: Option<Instruction>,
     /// The sidecar's report in the Lease.
@@ -51,6 +57,7 @@ impl MemberResources {
     ) -> Self {
         let version = lease.and_then(|lease| lease.metadata.resource_version.clone());
         let is_corrupt = lease.and_then(scan_report).is_some();
+        let is_diverged = lease.is_some_and(is_diverged);
         let lease = lease
             .and_then(|lease| serde_json::to_value(lease).ok())
             .unwrap_or_default();
@@ -65,6 +72,8 @@ impl MemberResources {
             pvc: pvc.map(|pvc| RemovableObject::from_metadata(&pvc.metadata)),
             lost: (pvc_phase == Some("Lost")).then(|| "the PVC has lost its volume".to_owned()),
             is_corrupt,
+            is_diverged,
+            accepted_loss: accepted_loss(&lease),
             instruction: Instruction::from_lease(&lease).ok().flatten(),
             report: OrderReport::from_lease(&lease),
             stage: OrderStage::from_lease(&lease),

@@ -116,6 +116,8 @@ impl ModelState {
             pvc: Some(held(&format!("claim-{at}"), false)),
             lost: None,
             is_corrupt: false,
+            is_diverged: false,
+            accepted_loss: Loss::Refused,
             instruction: None,
             report: None,
             version: None,

@@ -119,7 +119,7 @@ impl Recovery {
     pub fn tested_backup(&self, tested: Tested) -> Backup {
         match tested.loss {
             Some(loss) if !self.accepted_loss().accepts(&loss) => Backup::Corrupt(format!(
-                "the backup is damaged; to restore it with a data loss, repeat kubectl druid restore with --accept-loss \
+                "the backup is incomplete; to restore it with a data loss, repeat kubectl druid restore with --accept-loss \
                  {id}, or create a task with the annotation {}={id}; the loss: {loss}",
                 names::ACCEPT_LOSS,
                 id = loss.id,

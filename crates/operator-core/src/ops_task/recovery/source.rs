@@ -10,7 +10,7 @@
 mod survivors;
 mod unused;
 
-use druid_backup_core::restorable::Loss;
+use druid_backup_core::restorable::{Loss, LossId};
 use druid_backup_core::timeline::TimelineId;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::recovery::{Instruction, Lineage, MemberData, Order, SeedPlan};
@@ -68,10 +68,13 @@ pub(super) fn select_seed(
     let unused = unused_copies(inputs, best, source, allow_data_loss)?;
 
     let mut seed = match source {
-        DataSource::Member(survivor) => SelectedSeed {
-            member: survivor.name.clone(),
-            instruction: survivor_instruction(cluster, survivor),
-        },
+        DataSource::Member(survivor) => {
+            require_complete_survivor(inputs, survivor, accepted)?;
+            SelectedSeed {
+                member: survivor.name.clone(),
+                instruction: survivor_instruction(cluster, survivor, accepted),
+            }
+        }
         DataSource::Backup { side, timeline } => SelectedSeed {
             member: select_restorer(cluster, side)?,
             instruction: restore_instruction(cluster, inputs.backup_of(side), timeline, accepted)?,
@@ -208,17 +211,47 @@ fn predates(backup: &Backup, other: &Backup) -> bool {
     }
 }
 
+/// Fails if the survivor is known to have wrong data, or to lack revisions that were reported as backed up, unless the user
+/// accepts that. Neither another survivor nor the backup is an alternative, because they may lack its last writes.
+fn require_complete_survivor(
+    inputs: &RecoveryInputs<'_>,
+    survivor: Survivor<'_>,
+    accepted: Loss,
+) -> Result<(), RecoveryBlocker> {
+    if survivor.is_diverged && accepted != Loss::Accepted {
+        return Err(RecoveryBlocker::DivergedSeed(survivor.name.clone()));
+    }
+
+    let backup = inputs.backup_of(inputs.cluster.joined.side_of(survivor.name));
+    if let Some(loss) = backup.loss()
+        && let LossId::Revision(reported) = loss.id
+        && survivor.revision < reported.get()
+        && !accepted.accepts(loss)
+    {
+        return Err(RecoveryBlocker::IncompleteBackup(loss.clone()));
+    }
+    Ok(())
+}
+
 /// Returns the instruction for a seed that keeps its data. The seed bumps the revision where it can, so that clients do not
 /// see the revisions of lost writes again.
-fn survivor_instruction(cluster: &RecoveryCluster<'_>, survivor: Survivor<'_>) -> Instruction {
+fn survivor_instruction(
+    cluster: &RecoveryCluster<'_>,
+    survivor: Survivor<'_>,
+    accepted: Loss,
+) -> Instruction {
     // An older sidecar reports no lineage, and cannot bump the revision.
     let supports_bump = survivor.lineage.is_some();
     if !supports_bump || may_regain_quorum(cluster) {
         return Instruction::new(cluster.task, Order::Alone);
     }
 
+    let plan = SeedPlan {
+        loss: accepted,
+        ..revision_bump_plan(cluster)
+    };
     Instruction {
-        plan: Some(revision_bump_plan(cluster)),
+        plan: Some(plan),
         ..Instruction::new(cluster.task, Order::Fork)
     }
 }

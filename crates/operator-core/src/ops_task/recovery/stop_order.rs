@@ -7,18 +7,24 @@
 //!    now needs an intact member.
 //! 2. An intact member serves a linearizable read, which proves that it has all earlier writes. The other members stop.
 //!
-//! A member that does not catch up in time must not block the repair, so the others then stop too, and the task's result names
-//! the possible loss. In any other cluster, all members stop at once.
+//! If no intact member catches up, no further member stops until the user accepts the possible loss.
+//!
+//! If all members are corrupt, only the leader's sidecar can store the last writes, from its watch. The leader therefore stops
+//! last, as in a [hibernation](druid_sidecar_core::hibernation). In any other cluster, all members stop at once.
 
+use druid_backup_core::restorable::{DataLoss, Loss, LossId};
+use druid_etcd_format::Revision;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::quorum::{is_majority, quorum};
 
-use super::{MemberResources, RecoveryCluster};
+use super::RecoveryCluster;
 
-/// Returns the members that must keep running for now. `is_overdue` is whether the timeout of the current step has expired.
+/// Returns the members that must keep running for now. `is_overdue` is whether the timeout of the current step has expired,
+/// and `accepted` is the loss that the task accepts.
 pub(super) fn members_to_keep<'a>(
     cluster: &RecoveryCluster<'a>,
     is_overdue: bool,
+    accepted: Loss,
 ) -> Vec<&'a MemberName> {
     let (mut corrupt, mut intact) = (Vec::new(), Vec::new());
     for (name, member) in cluster.resources {
@@ -27,6 +33,10 @@ pub(super) fn members_to_keep<'a>(
             None if member.is_corrupt => corrupt.push(name),
             None => intact.push(name),
         }
+    }
+
+    if cluster.resources.values().all(|member| member.is_corrupt) {
+        return Vec::from_iter(leader_to_keep(cluster, &corrupt, is_overdue));
     }
 
     let members = cluster.resources.len();
@@ -47,32 +57,68 @@ pub(super) fn members_to_keep<'a>(
         corrupt.sort_by_key(|name| cluster.serving.contains_key(*name));
         let surplus = corrupt.len() - (quorum(members) - 1);
         corrupt.drain(..surplus);
-    } else if is_catch_up_over(cluster, &intact, is_overdue) {
+    } else if is_catch_up_over(
+        cluster,
+        &intact,
+        is_overdue && accepts_loss(cluster, accepted),
+    ) {
         return Vec::new();
     }
 
     corrupt.into_iter().chain(intact).collect()
 }
 
+/// Returns the leader until all other members have stopped. It has then applied every acknowledged write.
+fn leader_to_keep<'a>(
+    cluster: &RecoveryCluster<'a>,
+    without_hold: &[&'a MemberName],
+    is_overdue: bool,
+) -> Option<&'a MemberName> {
+    // The leader steps down once it has lost its quorum, so only the missing hold identifies it then.
+    if let [last] = without_hold {
+        return (may_any_run_despite_hold(cluster) && !is_overdue).then_some(last);
+    }
+    let leader = cluster.etcd.leader()?;
+    without_hold.iter().copied().find(|name| *name == leader)
+}
+
+/// Returns the loss of stopping the members before an intact one has caught up. The revision of the target identifies it,
+/// because that stays the same while the cluster writes.
+pub(super) fn loss_without_catch_up(cluster: &RecoveryCluster<'_>) -> Option<DataLoss> {
+    let target = Revision::new(cluster.result.restore.as_ref()?.revision)?;
+    Some(DataLoss {
+        id: LossId::Revision(target),
+        description: "writes that only the corrupt members have may be lost".to_owned(),
+    })
+}
+
+fn accepts_loss(cluster: &RecoveryCluster<'_>, by_task: Loss) -> bool {
+    let Some(loss) = loss_without_catch_up(cluster) else {
+        return false;
+    };
+    let mut members = cluster.resources.values();
+    by_task.accepts(&loss) || members.any(|member| member.accepted_loss.accepts(&loss))
+}
+
 fn is_catch_up_over(
     cluster: &RecoveryCluster<'_>,
     intact: &[&MemberName],
-    is_overdue: bool,
+    may_give_up: bool,
 ) -> bool {
     // A pod that does not stop fails the task, so the other members keep serving.
-    if is_overdue && cluster.stopping_members().is_none() {
+    if may_give_up && cluster.stopping_members().is_none() {
         return true;
     }
 
     // The operator reads the pods before it queries the members, so this read has followed the end of the stopped pods.
-    let mut resources = cluster.resources.values();
-    let is_any_running = resources.any(|member| may_run_despite_hold(member, cluster.task));
-    !is_any_running
+    !may_any_run_despite_hold(cluster)
         && intact
             .iter()
             .any(|name| cluster.serving.contains_key(*name))
 }
 
-fn may_run_despite_hold(member: &MemberResources, task: &str) -> bool {
-    member.is_stopping(task) || member.may_have_missed_hold(task)
+fn may_any_run_despite_hold(cluster: &RecoveryCluster<'_>) -> bool {
+    let task = cluster.task;
+    let mut members = cluster.resources.values();
+    members.any(|member| member.is_stopping(task) || member.may_have_missed_hold(task))
 }

@@ -8,8 +8,8 @@ use druid_operator_core::spec_approval::is_reconcile_requested;
 use k8s_openapi::api::coordination::v1::Lease;
 
 use crate::etcds::Context;
-use crate::etcds::act::accepted_loss::publish_accepted_loss;
 use crate::etcds::act::budget::{keep_evictions_blocked, unblock_evictions};
+use crate::etcds::act::consent::publish_consent;
 use crate::etcds::act::current_revision;
 use crate::etcds::act::data_policy::publish_data_policy;
 use crate::etcds::act::fence::fence_replaced_members;
@@ -99,7 +99,7 @@ impl<'a> FinishStep<'a> {
         remove_followed_joins(apis, &view, &leases).await?;
         settle_budget(apis, &view, &writer, &leases, progress.secrets).await?;
         let data_policy = publish_data_policy(apis, &view, &leases).await?;
-        publish_accepted_loss(apis, &view, &leases).await?;
+        publish_consent(apis, &view, &leases).await?;
         let sharing = assess_sharing(apis, &view, &leases).await?;
         let has_role_changed = sharing.iter().any(|sharing| sharing.role != view.role());
         writer.stage(StateChange::DataPolicy(data_policy));

@@ -175,6 +175,8 @@ fn restore_stops_corrupt_members_first_until_every_quorum_has_an_intact_member()
             let expected = if corrupt > largest_minority && corrupt < members {
                 let first = corrupt - largest_minority;
                 vec![first, members - first]
+            } else if corrupt == members && members > 1 {
+                vec![members - 1, 1]
             } else {
                 vec![members]
             };
@@ -184,7 +186,7 @@ fn restore_stops_corrupt_members_first_until_every_quorum_has_an_intact_member()
 }
 
 #[test]
-fn restore_waits_for_a_lagging_intact_member_until_the_stop_timeout() {
+fn restore_waits_for_a_lagging_intact_member_until_the_loss_is_accepted() {
     let mut model = with_corrupt_members(3, 2);
     model.cluster.retain(|name| *name != member(2));
     let (wanted, first_holds) = admit(&mut model);
@@ -198,9 +200,80 @@ fn restore_waits_for_a_lagging_intact_member_until_the_stop_timeout() {
     caught_up.cluster.push(member(2));
     let mut overdue = model;
     overdue.seconds = wanted.stop_timeout.as_secs();
+    let waiting = overdue.next(&wanted, true).unwrap().to_string();
+    let command = "`kubectl annotate etcd m -n ns --overwrite druid.gardener.cloud/accept-loss=50`";
+    assert!(waiting.ends_with(command), "{waiting}");
+
+    overdue.resources_of(1).accepted_loss = Loss::from_annotation(Some("49"));
+    assert_eq!(overdue.next(&wanted, true).unwrap().to_string(), waiting);
+    overdue.resources_of(1).accepted_loss = Loss::from_annotation(Some("50"));
+
     for model in [caught_up, overdue] {
         let next = model.next(&wanted, true).unwrap();
         assert_eq!(stop_batches(&[next]), [["m-1", "m-2"]]);
+    }
+}
+
+#[test]
+fn restore_stops_the_leader_after_its_followers_if_all_are_corrupt() {
+    let mut model = with_corrupt_members(3, 3);
+    let (wanted, first_holds) = admit(&mut model);
+    assert_eq!(stop_batches(&[first_holds]), [["m-1", "m-2"]]);
+
+    let deletions = model.next(&wanted, true).unwrap();
+    assert!(matches!(deletions, RecoveryStep::Delete(_)), "{deletions}");
+    model.act(&deletions);
+    let last_hold = model.next(&wanted, true).unwrap();
+    assert_eq!(stop_batches(&[last_hold]), [["m-0"]]);
+}
+
+#[test]
+fn diverged_member_is_the_seed_only_if_it_is_ahead_and_the_user_accepts_it() {
+    let with_diverged_first = |index| {
+        let holds = [data(2, index, 90), data(2, 9, 90), MemberData::Nothing];
+        let mut model = current(&holds, restorable_to(80), Lineage::Current);
+        model.resources_of(0).is_diverged = true;
+        model
+    };
+    let seed = |mut model: ModelState, allow| seeds(&model.run(&wanted(allow, false), 0));
+
+    assert_eq!(seed(with_diverged_first(9), false)[0].0, "m-1");
+    assert_eq!(seed(with_diverged_first(10), true)[0].0, "m-0");
+    assert_eq!(
+        blocker(with_diverged_first(10), &wanted(false, false)),
+        RecoveryBlocker::DivergedSeed(member(0))
+    );
+}
+
+#[test]
+fn recovery_ends_below_the_snapshot_leases_only_if_that_loss_is_accepted() {
+    let loss = DataLoss {
+        id: "95".parse().unwrap(),
+        description: "the store ends early".to_owned(),
+    };
+    let with_survivor = |revision| {
+        let mut backup = restorable_to(80);
+        if let Backup::Restorable { loss: missing, .. } = &mut backup {
+            *missing = Some(Box::new(loss.clone()));
+        }
+        current(
+            &[data(2, 9, revision), MemberData::Nothing],
+            backup,
+            Lineage::Current,
+        )
+    };
+    let accepting = Recovery {
+        annotated_loss: Loss::Only(loss.id),
+        ..wanted(false, false)
+    };
+
+    assert_eq!(
+        blocker(with_survivor(90), &wanted(false, false)),
+        RecoveryBlocker::IncompleteBackup(loss.clone())
+    );
+    for (revision, wanted) in [(95, wanted(false, false)), (90, accepting)] {
+        let steps = with_survivor(revision).run(&wanted, 0);
+        assert_eq!(seeds(&steps)[0].1, Order::Fork);
     }
 }
 

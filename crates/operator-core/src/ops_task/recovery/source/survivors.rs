@@ -19,6 +19,7 @@ pub(super) struct Survivor<'a> {
     pub(super) revision: i64,
     /// How the backup of the member's Etcd relates to this data. An older sidecar does not report it.
     pub(super) lineage: Option<&'a Lineage>,
+    pub(super) is_diverged: bool,
     has_working_disk: bool,
     earlier_restore: EarlierRestore,
     /// Whether an earlier recovery has continued the cluster from this volume, with the same cluster ID and raft index.
@@ -63,6 +64,7 @@ impl<'a> Survivor<'a> {
                 },
                 revision: *revision,
                 lineage: member.report_for(task)?.lineage.as_ref(),
+                is_diverged: member.is_diverged,
                 has_working_disk: member.disk_fault(task).is_none(),
                 earlier_restore: recovered_by
                     .as_ref()
@@ -97,8 +99,8 @@ pub(super) fn all_survivors<'a>(cluster: &RecoveryCluster<'a>) -> Vec<Survivor<'
         .collect()
 }
 
-/// Returns the survivor of the current cluster with the highest log position and a working disk. A tie goes to the first
-/// name.
+/// Returns the survivor of the current cluster with the highest log position and a working disk. A tie goes to a member
+/// that has not diverged, and then to the first name.
 pub(super) fn best_survivor<'a>(
     cluster: &RecoveryCluster<'a>,
 ) -> Result<Option<Survivor<'a>>, RecoveryBlocker> {
@@ -108,7 +110,13 @@ pub(super) fn best_survivor<'a>(
     Ok(candidates
         .into_iter()
         .filter(|survivor| survivor.has_working_disk)
-        .max_by_key(|survivor| (survivor.log_position, Reverse(survivor.name))))
+        .max_by_key(|survivor| {
+            (
+                survivor.log_position,
+                !survivor.is_diverged,
+                Reverse(survivor.name),
+            )
+        }))
 }
 
 /// An earlier task that did not finish can leave volumes of several clusters. Removes those that the volumes' order

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use druid_backup_core::restorable::Loss;
 use druid_sidecar_core::recovery::{InstructionAction, MemberData, OrderRecord, OrderReport};
 use druid_upgrade::etcd::cluster::{Answered, ClusterState, Listed};
 use druid_upgrade::etcd::member::{MemberId, MemberName};
@@ -120,6 +121,8 @@ impl ModelState {
             pvc: None,
             lost: None,
             is_corrupt: false,
+            is_diverged: false,
+            accepted_loss: Loss::Refused,
             instruction: member.instruction.clone(),
             report: member.report.clone(),
             version: None,
