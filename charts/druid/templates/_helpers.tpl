@@ -34,6 +34,14 @@ app.kubernetes.io/name: druid
 {{- end -}}
 {{- end -}}
 {{- $_ := set $config "networkPolicy" (include "druid.memberPolicy" . | fromJson) -}}
+{{- /* This default is not in values.yaml, which `helm upgrade --reuse-values` ignores. It affects only new Etcds. */ -}}
+{{- $controllers := $config.controllers | default dict -}}
+{{- $etcd := $controllers.etcd | default dict -}}
+{{- if not (hasKey $etcd "secureDefaults") -}}
+{{- $_ := set $etcd "secureDefaults" true -}}
+{{- $_ := set $controllers "etcd" $etcd -}}
+{{- $_ := set $config "controllers" $controllers -}}
+{{- end -}}
 {{- /*
 These secure defaults are not applied to an existing installation that lacks them, or to a section that is set to `{}`.
 */ -}}

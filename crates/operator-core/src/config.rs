@@ -107,6 +107,8 @@ pub struct EtcdController {
     pub etcd_version: Option<Minor>,
     /// Whether a full snapshot is taken before a cluster is hibernated.
     pub snapshot_before_hibernation: bool,
+    /// Whether a new Etcd gets managed TLS, and refuses to start empty after losing its data.
+    pub secure_defaults: bool,
 }
 
 /// Snapshot compaction settings.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use crate::operator_node::docs::Shell;
+use crate::operator_node::tls::managed::client_credentials;
 use test_support::docs::{Block, blocks};
 use test_support::operator::etcd::{self, Address};
 use test_support::operator::namespace::Namespace;
@@ -92,7 +93,10 @@ fn three_members_start_from_an_earlier_revision_of_another_backup() {
     let pods = ns.pods("clone");
     assert_eq!(pods.len(), 3);
     for pod in pods.keys() {
-        let address = Address::plain(ns.operator.cluster.pod(ns.name, pod));
+        let address = Address {
+            ip: ns.operator.cluster.pod(ns.name, pod),
+            tls: Some(client_credentials(&ns, "clone")),
+        };
         let found = etcd::block(async { etcd::beginning(&address.channel(), "key").await });
         assert_eq!(found.unwrap(), [("key".to_owned(), "good".to_owned())]);
     }

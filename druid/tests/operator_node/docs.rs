@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use test_support::druid_binary;
 
+use super::tls::managed::client_credentials;
 use test_support::docs::{Block, blocks, tutorial};
 use test_support::operator::etcd::{self, Address, Tls};
 use test_support::operator::namespace::{Namespace, condition, text};
@@ -216,10 +217,14 @@ fn status_follows_an_etcd_with_tls_through_restore_quorum_loss_and_hibernation()
 
 /// Restores from a copy of the backups, checks that the new Etcd has the data of `main`, and deletes the new Etcd.
 fn restore_into_a_new_etcd(ns: &Namespace, shell: &Shell) {
-    put_marker(&Address::plain(ns.client("main")));
+    let address = |etcd| Address {
+        ip: ns.client(etcd),
+        tls: Some(client_credentials(ns, etcd)),
+    };
+    put_marker(&address("main"));
     shell.follow(blocks("guides/backup-restore.md"));
     shell.follow(blocks("guides/copy-backups.md"));
-    assert_marker(&Address::plain(ns.client("restored")));
+    assert_marker(&address("restored"));
     ns.await_ready("restored");
     assert_eq!(ns.pods("restored").len(), 3);
     ns.kubectl(&["delete", "etcd", "restored"]);
@@ -283,7 +288,8 @@ fn tutorial_cluster_is_upgraded_cloned_reconfigured_scaled_and_deleted() {
         // The tutorial shows the output for the namespace `default`.
         |commands| shell.output(commands).replace(&ns.name, "default"),
         || {
-            assert_eq!(ns.versions("main", None), [NEW.to_owned()].into());
+            let tls = client_credentials(&ns, "main");
+            assert_eq!(ns.versions("main", Some(&tls)), [NEW.to_owned()].into());
             shell.follow(blocks("runbooks/troubleshooting.md"));
             restore_into_a_new_etcd(&ns, &shell);
             shell.follow(blocks("guides/security.md"));

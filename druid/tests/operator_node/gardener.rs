@@ -128,8 +128,7 @@ fn configuration(gate: bool) -> Value {
 
 fn create_etcds(ns: &Namespace) {
     for etcd in [MAIN, EVENTS] {
-        let mut spec = ns.spec(etcd);
-        spec.as_object_mut().unwrap().remove("upgrade");
+        let mut spec = ns.gardener_spec(etcd);
         if etcd == EVENTS {
             // With another sidecar port, a rule can tell its pods from etcd-main's whatever their addresses.
             spec["backup"] = json!({ "port": 8081 });

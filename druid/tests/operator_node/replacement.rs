@@ -188,9 +188,7 @@ fn an_upgrade_after_a_restore_completes_although_its_held_member_is_replaced() {
 
 /// Requires Gardener's role, which may not delete PVCs.
 pub(super) fn replace_a_diverged_member_on_its_volume(ns: &Namespace) {
-    let mut spec = ns.spec("main");
-    spec.as_object_mut().unwrap().remove("upgrade");
-    ns.ready("main", &spec);
+    ns.ready("main", &ns.gardener_spec("main"));
     corrupt(ns, "main-1");
     let writer = Writer::start(Address::plain(ns.client("main")));
     etcd::raise_corrupt(&address(ns, "main-1")).unwrap();

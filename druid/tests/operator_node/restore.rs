@@ -249,8 +249,8 @@ fn assert_members_restart_after_a_failure_with_a_stored_snapshot(ns: &Namespace)
 
 /// Requires Gardener's conditions, and kills the operator.
 pub(super) fn restore_a_single_member_through_the_relay(ns: &Namespace) {
-    let mut spec = ns.single("main");
-    spec.as_object_mut().unwrap().remove("upgrade");
+    let mut spec = ns.gardener_spec("main");
+    spec["replicas"] = json!(1);
     // The operator reaches only the default port.
     spec["backup"]["port"] = json!(8081);
     ns.ready("main", &spec);

@@ -88,18 +88,21 @@ fn await_task(ns: &Namespace, name: &str) -> Value {
     await_success(ns, name)
 }
 
-fn heals_and_names_an_altered_member(ns: &Namespace, spec: Value) {
+fn heal_nospace(ns: &Namespace, spec: Value) {
     let address = start(ns, spec);
     fill(&address, 2);
     await_write(&address, "healed", "yes");
     await_task(ns, "main-maintenance-1");
     await_cleared(ns, SPACE);
     assert!(!ns.etcd("main")["status"].to_string().contains(CONSISTENT));
+    assert_eq!(ns.tasks().len(), 1);
+}
 
+fn alter_a_member(ns: &Namespace) {
     alter_database(&volume(ns, "main-1").join("new.etcd"), "original-value");
     await_problem(ns, CONSISTENT, "kubectl druid replace main main-1");
     ns.await_event("Warning", "HashMismatch");
-    assert_eq!(ns.tasks().len(), 1);
+    ns.await_unready("main-1");
 }
 
 fn with_fast_heartbeat(mut spec: Value) -> Value {
@@ -114,8 +117,13 @@ fn nospace_heals_and_an_altered_member_is_named_until_it_is_replaced() {
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "space");
-    heals_and_names_an_altered_member(&ns, with_fast_heartbeat(ns.spec("main")));
-    Shell::new(&ns).follow(blocks("guides/maintenance.md"));
+    heal_nospace(&ns, with_fast_heartbeat(ns.spec("main")));
+
+    // The guide starts with a defragmentation, which needs every member in service.
+    let (shell, mut guide) = (Shell::new(&ns), blocks("guides/maintenance.md").into_iter());
+    shell.follow(guide.next());
+    alter_a_member(&ns);
+    shell.follow(guide);
     await_cleared(&ns, CONSISTENT);
 }
 
@@ -125,11 +133,11 @@ fn maintenance_works_under_gardeners_role_crds_and_network() {
     let Some(ns) = shoot() else {
         return;
     };
-    let mut spec = ns.spec("main");
-    spec.as_object_mut().unwrap().remove("upgrade");
+    let mut spec = ns.gardener_spec("main");
     // The operator cannot reach this port either.
     spec["backup"]["port"] = json!(8081);
-    heals_and_names_an_altered_member(&ns, spec);
+    heal_nospace(&ns, spec);
+    alter_a_member(&ns);
     ns.is_idle();
 }
 

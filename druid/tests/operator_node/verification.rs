@@ -144,8 +144,7 @@ fn scheduled_test_finds_and_heals_an_altered_delta_and_the_rpo_follows_the_store
 
 /// Requires Gardener's conditions, under which an annotation holds the schedule.
 pub(super) fn heal_an_altered_delta_through_the_relay(ns: &Namespace) {
-    let mut spec = ns.spec("main");
-    spec.as_object_mut().unwrap().remove("upgrade");
+    let mut spec = ns.gardener_spec("main");
     // The operator cannot reach this port, so it relays its requests.
     spec["backup"]["port"] = json!(8081);
     start(ns, spec);

@@ -25,7 +25,7 @@ const fn without_default(path: &'static str, what: &'static str) -> Field {
 }
 
 /// Sorted by path. A test compares this list with the fields that are read.
-pub const FIELDS: [Field; 59] = [
+pub const FIELDS: [Field; 60] = [
     without_default(
         "clientConnection.acceptContentTypes",
         "Ignored: the operator always uses JSON.",
@@ -128,6 +128,12 @@ pub const FIELDS: [Field; 59] = [
         "controllers.etcd.memberStartTimeout",
         "2m",
         "How long a restarted member may take to become healthy before the operator reverts it or halts the update. The operator adds one minute per GiB of database. `spec.upgrade.memberStartTimeout` overrides it.",
+    ),
+    field(
+        "controllers.etcd.secureDefaults",
+        "false",
+        "Gives a new Etcd without a TLS setting managed TLS, and keeps a new single member without a backup store from \
+         starting empty after losing its data. Existing Etcds are not affected.",
     ),
     field(
         "controllers.etcd.snapshotBeforeHibernation",

@@ -205,6 +205,7 @@ fn etcd(controllers: &mut Section, notes: &mut Notes) -> (EtcdController, Option
         max_upgrades: upgrades.unwrap_or(5),
         member_start_timeout: etcd.duration("memberStartTimeout", Limits::default().member, notes),
         etcd_version: etcd.series("etcdVersion", notes),
+        secure_defaults: etcd.flag("secureDefaults", notes),
         snapshot_before_hibernation: etcd.flag("snapshotBeforeHibernation", notes),
     };
     etcd.duration("etcdStatusSyncPeriod", seconds(15), notes);

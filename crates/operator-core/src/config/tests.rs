@@ -69,6 +69,7 @@ fn defaults_match_etcd_druid() {
             member_start_timeout: seconds(120),
             etcd_version: None,
             snapshot_before_hibernation: false,
+            secure_defaults: false,
         },
         verification_schedule: None,
         compaction: None,
@@ -119,7 +120,7 @@ fn everything() -> Value {
                 "concurrentSyncs": 7, "enableEtcdSpecAutoReconcile": true,
                 "disableEtcdServiceAccountAutomount": true, "etcdStatusSyncPeriod": "1m30s",
                 "etcdMember": {"notReadyThreshold": "6m", "unknownThreshold": "2m"},
-                "memberStartTimeout": "10m", "maxConcurrentUpgrades": 0, "etcdVersion": "3.6", "snapshotBeforeHibernation": true,
+                "memberStartTimeout": "10m", "maxConcurrentUpgrades": 0, "etcdVersion": "3.6", "secureDefaults": true, "snapshotBeforeHibernation": true,
                 "backupVerificationSchedule": "@daily",
             },
             "compaction": {
@@ -174,6 +175,7 @@ fn every_field_is_read() {
         member_start_timeout: seconds(600),
         etcd_version: Some(Minor::new(3, 6)),
         snapshot_before_hibernation: true,
+        secure_defaults: true,
     };
     assert_eq!(config.etcd, expected);
     assert_eq!(config.verification_schedule.as_deref(), Some("@daily"));

@@ -2,7 +2,8 @@
 //!
 //! Data is disposable if the Etcd is known never to have had a backup store or a second member. Otherwise a bucket or a
 //! retained PVC may hold a copy, and an empty cluster would accept writes that conflict with it. The decision is part of
-//! the stored state. Only the annotation [`START_EMPTY`] makes protected data disposable, and only while it is set.
+//! the stored state. With the operator setting `secureDefaults`, the data of a new Etcd is protected in any case.
+//! Only the annotation [`START_EMPTY`] makes protected data disposable, and only while it is set.
 
 use druid_api::names::START_EMPTY;
 use druid_api::{Etcd, annotation};
@@ -31,6 +32,7 @@ pub struct PolicyInputs<'a> {
     pub leases: &'a [Lease],
     /// The member's PVC. It is required only until a decision is recorded.
     pub pvc: Option<&'a PersistentVolumeClaim>,
+    pub has_secure_defaults: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,9 +64,12 @@ impl PolicyInputs<'_> {
             return DataPolicy::Protected;
         }
 
+        let is_new = self.state.taken_over_version.is_none();
         match self.state.data_policy {
             Some(recorded) => recorded,
-            None if self.has_first_spec() || self.is_gardener_events() => DataPolicy::Disposable,
+            None if self.is_gardener_events() => DataPolicy::Disposable,
+            None if self.has_secure_defaults && is_new => DataPolicy::Protected,
+            None if self.has_first_spec() => DataPolicy::Disposable,
             None => DataPolicy::Protected,
         }
     }
@@ -140,6 +145,7 @@ mod tests {
         let pvc: Option<PersistentVolumeClaim> =
             serde_json::from_value(objects["claim"].take()).unwrap();
         let state = serde_json::from_value(objects["state"].take()).unwrap();
+        let has_secure_defaults = objects["secureDefaults"].take() == true;
         let etcd = serde_json::from_value(objects).unwrap();
         let inputs = PolicyInputs {
             etcd: &etcd,
@@ -148,6 +154,7 @@ mod tests {
             set: None,
             leases: &leases,
             pvc: pvc.as_ref(),
+            has_secure_defaults,
         };
         inputs.decide().policy
     }
@@ -166,6 +173,26 @@ mod tests {
             assert_eq!(decide(None, proof), Disposable);
             assert_eq!(decide(Some(Protected), proof), Protected);
         }
+    }
+
+    #[test]
+    fn secure_defaults_protect_only_a_new_etcd_that_is_not_etcd_events() {
+        let secure = |recorded, edit: fn(&mut Value)| {
+            decide(recorded, |objects| {
+                objects["secureDefaults"] = json!(true);
+                objects["metadata"]["generation"] = json!(1);
+                edit(objects);
+            })
+        };
+        let events =
+            |etcd: &mut Value| etcd["metadata"]["labels"] = GARDENER_EVENTS.into_iter().collect();
+        let taken_over =
+            |objects: &mut Value| objects["state"]["takenOverVersion"] = json!("3.4.34");
+
+        assert_eq!(secure(None, |_| {}), Protected);
+        assert_eq!(secure(Some(Disposable), |_| {}), Disposable);
+        assert_eq!(secure(None, events), Disposable);
+        assert_eq!(secure(None, taken_over), Disposable);
     }
 
     #[test]

@@ -90,6 +90,13 @@ impl EffectiveSpec {
         previous
     }
 
+    /// Returns the last applied spec, if this spec would lower its quota.
+    pub fn before_lowered_quota(&self) -> Option<Self> {
+        let (etcd, applied) = last_applied(&self.etcd)?;
+        let is_lowered = self.spec.config.quota < applied.config.quota;
+        is_lowered.then(|| self.previous(Some((etcd, applied)), self.spec.replicas))
+    }
+
     /// Returns the hibernation or scale-out that this spec starts. `in_set` is the StatefulSet's replica count.
     pub fn replica_change(&self, in_set: u16) -> Option<Activity> {
         let replicas = self.spec.running();

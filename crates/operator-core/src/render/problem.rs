@@ -185,6 +185,20 @@ pub enum SpecError {
     /// An additional name of the server certificate is invalid.
     #[error("spec.tls.dnsNames: {found:?} is neither a DNS name nor an IP address")]
     DnsName { found: String },
+    /// The quota was lowered below the size of a member's database file.
+    #[error(
+        "spec.etcd.quota is {quota}, but the database has {size}, so etcd would reject all writes"
+    )]
+    QuotaBelowDatabase { quota: String, size: String },
+    /// The quota was lowered while the Etcd was hibernated or down.
+    #[error("spec.etcd.quota was lowered, but no member reports the size of its database")]
+    DatabaseSizeUnknown,
+    /// A clone was created again with another source or target, and would start with the data of the earlier clone.
+    #[error(
+        "spec.bootstrap differs from the one that created the existing PVCs or backups of this Etcd (recorded in ConfigMap \
+         {config_map})"
+    )]
+    CloneTargetChanged { config_map: String },
     /// `spec.tls.managed` was removed, or a CRD pruned it. TLS stays enabled.
     #[error("spec.tls.managed was removed from an Etcd that uses it")]
     ManagedTlsRemoved,
@@ -315,6 +329,8 @@ impl SpecError {
             | Self::ElectionTimeout { .. } => "spec.etcd.config",
             Self::DnsName { .. } => "spec.tls.dnsNames",
             Self::AuthRemoved => "spec.auth",
+            Self::QuotaBelowDatabase { .. } | Self::DatabaseSizeUnknown => "spec.etcd.quota",
+            Self::CloneTargetChanged { .. } => "spec.bootstrap",
             Self::ManagedTlsRemoved
             | Self::PeerCaReplaced
             | Self::ManagedCaLost { .. }
@@ -376,6 +392,9 @@ impl Diagnostic for SpecError {
             Self::DnsName { .. } => "DnsName",
             Self::ManagedTlsRemoved => "ManagedTlsRemoved",
             Self::AuthRemoved => "AuthRemoved",
+            Self::QuotaBelowDatabase { .. } => "QuotaBelowDatabase",
+            Self::DatabaseSizeUnknown => "DatabaseSizeUnknown",
+            Self::CloneTargetChanged { .. } => "CloneTargetChanged",
             Self::PeerCaReplaced => "PeerCaReplaced",
             Self::ManagedCaLost { .. } => "ManagedCaLost",
             Self::ManagedCaExpired => "ManagedCaExpired",
@@ -450,6 +469,9 @@ impl Diagnostic for SpecError {
             Self::Timeline { .. } => "use an ID that `druid inspect` lists, such as 1 or 2-9f3c01ab".to_owned(),
             Self::DnsName { .. } => "use a name such as etcd.example.org, without a scheme or port".to_owned(),
             Self::AuthRemoved => "set it again; to remove it, first set spec.auth.enabled to false, and wait for the condition AuthenticationReady".to_owned(),
+            Self::QuotaBelowDatabase { .. } => "set a higher quota, or delete keys and run `kubectl druid compact NAME --defrag`".to_owned(),
+            Self::DatabaseSizeUnknown => "set the previous quota again, and lower it while the members run".to_owned(),
+            Self::CloneTargetChanged { .. } => "to keep that data, remove spec.bootstrap; to clone again, delete the PVCs and set an unused spec.backup.store.prefix".to_owned(),
             Self::ManagedTlsRemoved => "set it to true, or to false to disable it; both need druid's CRDs".to_owned(),
             Self::PeerCaReplaced => "revert the change, and first disable peer TLS or hibernate the Etcd".to_owned(),
             Self::ManagedCaLost { .. } => "restore the Secret, or remove it and run kubectl druid rotate-ca".to_owned(),

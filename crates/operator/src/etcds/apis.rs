@@ -126,6 +126,24 @@ impl Apis {
         self.get("get a ConfigMap", namespace, name).await
     }
 
+    /// Creates a ConfigMap, or merges it into the existing one.
+    pub(super) async fn put_config_map(
+        &self,
+        namespace: &str,
+        config_map: &ConfigMap,
+    ) -> Result<(), ApiError> {
+        let api = self.of::<ConfigMap>(namespace);
+        let params = PostParams::default();
+        match with_timeout("create a ConfigMap", api.create(&params, config_map)).await {
+            Err(error) if error.is_conflict() => {
+                let kind = ApiResource::erase::<ConfigMap>(&());
+                self.change(namespace, &kind, &config_map.name_any(), &json!(config_map))
+                    .await
+            }
+            created => created.map(drop),
+        }
+    }
+
     /// Updates a ConfigMap at its resource version, or creates it if it has no resource version.
     pub(super) async fn write_config_map(&self, new: &ConfigMap) -> Result<ConfigMap, ApiError> {
         let api = self.of::<ConfigMap>(&new.namespace().unwrap_or_default());
@@ -502,20 +520,16 @@ impl Apis {
         mut metadata: Value,
     ) -> Result<Etcd, ApiError> {
         metadata["resourceVersion"] = json!(etcd.metadata.resource_version);
-        self.patch_metadata(etcd, &json!({ "metadata": metadata }))
+        self.patch_etcd(etcd, &json!({ "metadata": metadata }))
             .await
     }
 
     /// Applies a merge patch, and returns the patched Etcd.
-    pub(super) async fn patch_metadata(
-        &self,
-        etcd: &Etcd,
-        patch: &Value,
-    ) -> Result<Etcd, ApiError> {
+    pub(super) async fn patch_etcd(&self, etcd: &Etcd, patch: &Value) -> Result<Etcd, ApiError> {
         let api = self.of::<Etcd>(&etcd.namespace().unwrap_or_default());
         let (name, params) = (etcd.name_any(), PatchParams::default());
         with_timeout(
-            "write the metadata",
+            "patch the Etcd",
             api.patch(&name, &params, &Patch::Merge(patch)),
         )
         .await

@@ -26,7 +26,9 @@ use super::report::requeue::Requeue;
 use super::state::StateStore;
 use super::steps::bootstrap::advance_bootstrap;
 use super::steps::finish::FinishStep;
+use super::steps::origin::settle_origin;
 use super::steps::planning::{Planned, observe_and_plan};
+use super::steps::quota::without_refused_quota;
 use super::steps::scale_in::{AfterScaleIn, MemberRemovalStep, switch_to_reduced_spec};
 use super::steps::secrets::SecretsStep;
 use super::steps::sync::{SyncStep, record_before_sync};
@@ -132,6 +134,9 @@ async fn try_reconcile(
             is_new,
         } => (effective, store, is_new),
     };
+
+    let checked = without_refused_quota(context, key, effective, &mut cache.observer);
+    let effective = Box::pin(checked).await?;
 
     let planned = observe_and_plan(
         context,
@@ -284,7 +289,11 @@ async fn load(
     let is_new = !has_finalizer(&etcd);
     let mut etcd = with_finalizer(context, etcd).await?;
     let mut store = StateStore::load(apis, &mut etcd).await?;
-    if let Some(problems) = advance_bootstrap(apis, &mut etcd, &mut store, is_approved).await? {
+    let refusal = match Box::pin(settle_origin(context, &mut etcd, &mut store)).await? {
+        Some(problems) => Some(problems),
+        None => advance_bootstrap(apis, &mut etcd, &mut store, is_approved).await?,
+    };
+    if let Some(problems) = refusal {
         report_invalid(context, &etcd, &problems).await?;
         return Ok(Loaded::Handled(Next::RequeueAfter(REFUSED_BOOTSTRAP_RETRY)));
     }
@@ -340,5 +349,5 @@ async fn with_finalizer(context: &Context, etcd: api::Etcd) -> Result<api::Etcd,
     }
 
     let patch = finalizers::addition(&etcd.metadata, names::FINALIZER);
-    context.apis.patch_metadata(&etcd, &patch).await
+    context.apis.patch_etcd(&etcd, &patch).await
 }

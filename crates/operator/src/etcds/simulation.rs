@@ -264,6 +264,7 @@ fn add_gardener_conditions(seed: u64, rng: &mut SmallRng, all: &mut Vec<Event>) 
 #[derive(Clone, Copy, Debug, Default)]
 struct Deployment {
     gate: Option<bool>,
+    secure_defaults: bool,
     sidecar_image: Option<&'static str>,
     base_image: Option<&'static str>,
     next_image: Option<&'static str>,
@@ -328,6 +329,7 @@ impl Operator {
                 member_start_timeout: SignedDuration::from_mins(2),
                 etcd_version: None,
                 snapshot_before_hibernation: approved,
+                secure_defaults: deployment.secure_defaults,
             },
             verification_schedule: None,
             gates: Gates::new(&gates.collect()).unwrap(),

@@ -6,7 +6,9 @@
 pub(super) mod bootstrap;
 pub(super) mod finish;
 mod join;
+pub(super) mod origin;
 pub(super) mod planning;
+pub(super) mod quota;
 mod replicas;
 pub(super) mod scale_in;
 pub(super) mod secrets;

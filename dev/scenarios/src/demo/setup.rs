@@ -187,6 +187,8 @@ impl Setup {
                 if object["spec"]["backup"]["store"].is_null() {
                     return Err(SetupError::Store(path).into());
                 }
+                // The load of the demo has no client certificate.
+                object["spec"]["tls"]["managed"] = false.into();
                 adjust_spec(&mut object["spec"]);
                 if file.is_none() {
                     let bucket = format!("{NAMESPACE}-{}", started.as_millisecond());

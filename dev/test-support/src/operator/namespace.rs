@@ -51,7 +51,7 @@ impl Namespace {
         &self.operator.cluster
     }
 
-    /// Returns a spec for three members on the old version, with a local backup store on the node.
+    /// Returns a spec for three members on the old version, without TLS, and with a local backup store on the node.
     pub fn spec(&self, etcd: &str) -> Value {
         json!({
             "replicas": 3,
@@ -62,8 +62,18 @@ impl Namespace {
                 "container": self.container(etcd),
                 "prefix": format!("{}--{etcd}", self.name),
             } },
+            "tls": { "managed": false },
             "upgrade": { "enabled": false },
         })
+    }
+
+    /// Like [`Self::spec`], without the fields that etcd-druid's CRD lacks.
+    pub fn gardener_spec(&self, etcd: &str) -> Value {
+        let mut spec = self.spec(etcd);
+        let fields = spec.as_object_mut().unwrap();
+        fields.remove("tls");
+        fields.remove("upgrade");
+        spec
     }
 
     /// Like [`Self::spec`], with one member.

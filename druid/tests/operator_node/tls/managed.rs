@@ -37,6 +37,14 @@ pub(crate) fn credentials(ns: &Namespace, secret: &str) -> Tls {
     }
 }
 
+/// Returns the managed certificate of the applications of any Etcd.
+pub(crate) fn client_credentials(ns: &Namespace, etcd: &str) -> Tls {
+    Tls {
+        name: format!("{etcd}-client.{}.svc", ns.name),
+        ..credentials(ns, &format!("{etcd}-client-tls"))
+    }
+}
+
 pub(crate) fn address(ns: &Namespace, tls: Tls) -> Address {
     Address {
         ip: ns.client("main"),

@@ -70,6 +70,7 @@ async fn decide(
         set: view.stateful_set(),
         leases,
         pvc: pvc.as_ref(),
+        has_secure_defaults: view.settings.config.secure_defaults,
     };
     Ok(inputs.decide())
 }

@@ -85,7 +85,7 @@ impl<'a> Observer<'a> {
 
     /// Repeats the survey through the members' Leases if no member answered directly although kubelet reports a
     /// serving one. Only a decision that needs the members' answers does this: each relayed call writes a Lease.
-    async fn fall_back_to_relay(&mut self, spec: &Spec) -> Result<(), ApiError> {
+    pub(crate) async fn fall_back_to_relay(&mut self, spec: &Spec) -> Result<(), ApiError> {
         let direct = &self.latest;
         let is_any_serving = direct.objects.pods.values().any(is_serving);
         if direct.is_relayed || !direct.is_unreachable() || !is_any_serving {

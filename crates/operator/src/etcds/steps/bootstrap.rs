@@ -1,10 +1,11 @@
 //! Stores the decision of [`druid_operator_core::etcds::bootstrap`].
 
-use druid_api::Etcd;
+use druid_api::{BootstrapPhase, Etcd};
 use druid_common::clock::now;
 use druid_operator_core::etcds::bootstrap::{next_phase, undecided_spec};
 use druid_operator_core::render::SpecErrors;
 
+use super::origin::record_clone;
 use crate::etcds::apis::Apis;
 use crate::etcds::observe::bootstrap::evidence;
 use crate::etcds::state::{StateError, StateStore};
@@ -30,6 +31,9 @@ pub(crate) async fn advance_bootstrap(
     };
 
     if phase != etcd.bootstrap_phase() {
+        if phase == Some(BootstrapPhase::Starting) {
+            record_clone(apis, etcd).await?;
+        }
         write_bootstrap_phase(apis, &spec.identity, etcd, store, phase).await?;
     }
     Ok(None)

@@ -270,3 +270,26 @@ fn a_clone_completes_although_its_upgrades_are_paused() {
         it.await_clone(3).await;
     });
 }
+
+#[test]
+fn a_clone_that_is_recreated_with_another_revision_is_refused() {
+    case(true, async |it| {
+        it.create_clone(|spec| spec["replicas"] = json!(1));
+        it.await_clone(1).await;
+        it.delete("etcds", "c".to_owned());
+        it.wait(30).await;
+
+        it.create_clone(|spec| {
+            spec["replicas"] = json!(1);
+            spec["bootstrap"]["restore"]["revision"] = json!(8);
+        });
+        it.wait(90).await;
+        let errors = it.errors("c");
+        assert!(errors.contains("spec.bootstrap differs"), "{errors}");
+        assert!(it.get("statefulsets", "c").is_null());
+
+        it.edit_new_etcd(|spec| spec["bootstrap"] = Value::Null);
+        it.wait(90).await;
+        assert_eq!(it.get("etcds", "c")["status"]["ready"], true);
+    });
+}
