@@ -290,8 +290,8 @@ pub(super) enum ProtectionCommand {
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Waiting ends when the operator has processed the request, the status reflects the current spec, all
-pods are up to date, and all members are ready. It fails if the operator refuses the spec or the
-rolling update, or if that update is halted or paused.
+pods are up to date, and all members are ready. It fails if the operator keeps reporting an error or
+refuses the rolling update, or if that update is halted or paused.
 
 Exit codes: 0 every Etcd was triggered and, when waiting, became ready; 1 otherwise. A failure does
 not stop the remaining Etcds.

@@ -17,6 +17,7 @@ mod list;
 mod maintenance;
 pub mod move_cluster;
 mod no_catalog;
+mod operator_error;
 mod preflight;
 mod progress;
 pub mod query;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use druid_api::conditions::{self, Kind, Truth};
 use druid_api::{Etcd, EtcdStatus, Time};
+use druid_operator_core::upgrade_summary::StatusPhase;
 use druid_util::lines::Lines;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -13,6 +14,7 @@ use super::age::age_of;
 use super::colour::{Colours, Tone};
 use super::etcd_object::EtcdObject;
 use super::image;
+use super::operator_error::OperatorError;
 use super::table::{Cell, lines};
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -31,6 +33,9 @@ pub struct Row {
     pub backup: &'static str,
     /// The phase of the current or most recent upgrade.
     pub upgrade: Option<String>,
+    /// The causes in `status.lastErrors`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
     pub created: Option<Time>,
     /// The parse error, if the object is invalid.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,6 +72,7 @@ impl Row {
             versions: BTreeSet::new(),
             backup: "unknown",
             upgrade: None,
+            error: None,
             created: found.created.map(Time::seconds),
             unreadable: None,
         };
@@ -91,8 +97,19 @@ impl Row {
             versions,
             backup: backup(etcd),
             upgrade: status.and_then(|it| it.upgrade.as_ref()?.phase.clone()),
+            error: OperatorError::from_status(etcd).map(|error| error.causes),
             ..bare
         }
+    }
+
+    /// The success of an earlier rolling update must not be taken for the result of a change that has failed since.
+    fn upgrade_cell(&self) -> Cell {
+        let phase = self.upgrade.as_deref();
+        let is_idle = phase.is_none_or(|phase| phase == StatusPhase::Succeeded.word());
+        if is_idle && self.error.is_some() {
+            return Cell::toned("Error", Tone::Bad);
+        }
+        Cell::toned(phase.unwrap_or_default(), Tone::of(phase))
     }
 
     fn cells(&self, now: Timestamp) -> [Cell; 8] {
@@ -114,7 +131,6 @@ impl Row {
             (None, None) => Cell::known(None),
         };
         let versions: Vec<_> = self.versions.iter().map(String::as_str).collect();
-        let phase = self.upgrade.as_deref();
         let backup = match self.backup {
             "failing" => Tone::Bad,
             _ => Tone::Plain,
@@ -126,7 +142,7 @@ impl Row {
             members,
             Cell::plain(&versions.join(",")),
             Cell::toned(self.backup, backup),
-            Cell::toned(phase.unwrap_or_default(), Tone::of(phase)),
+            self.upgrade_cell(),
             Cell::plain(&age_of(self.created.as_ref(), now)),
         ]
     }

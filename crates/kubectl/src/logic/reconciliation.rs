@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::colour::{Colours, Tone};
 use super::etcd_object::annotation;
+use super::operator_error::OperatorError;
 use super::stop::{RECHECK_TIME, Stop, StopTimer, operator_activity};
 use super::table::{Cell, lines};
 use super::target::{Key, qualified_name};
@@ -50,7 +51,9 @@ impl ReconciliationState {
             Self::Updating(_) | Self::Starting(_) => {
                 Stop::from_attempt(etcd).or_else(|| Stop::before_reconcile(etcd))
             }
-            Self::Stopped(_) | Self::AwaitingBackup(_) | Self::Done => None,
+            // The conditions describe only the pods. Another part of the spec, such as the volume size, may have failed.
+            Self::Done => Stop::from_operator_error(etcd),
+            Self::Stopped(_) | Self::AwaitingBackup(_) => None,
         };
         stop.map_or(state, Self::Stopped)
     }
@@ -174,15 +177,20 @@ impl Reconciliation {
         }
     }
 
-    /// Adds what the operator is doing, which the conditions do not tell.
+    /// Adds what the operator is doing, or an error that does not end the wait. The conditions report neither, and this
+    /// text is also the message of a timeout.
     pub fn add_activity(&mut self, state: &ReconciliationState, etcd: &Etcd) {
-        let is_unexplained = matches!(
-            state,
+        let activity = match state {
+            ReconciliationState::Stopped(_) | ReconciliationState::Done => return,
+            ReconciliationState::Starting(_) | ReconciliationState::AwaitingBackup(_) => None,
             ReconciliationState::Asked
-                | ReconciliationState::Behind
-                | ReconciliationState::Updating(_)
-        );
-        if is_unexplained && let Some(activity) = operator_activity(etcd) {
+            | ReconciliationState::Behind
+            | ReconciliationState::Updating(_) => operator_activity(etcd),
+        };
+
+        if let Some(error) = OperatorError::from_status(etcd) {
+            self.says = format!("{}; {error}", self.says);
+        } else if let Some(activity) = activity {
             self.says = format!("{}; {activity}", self.says);
         }
     }

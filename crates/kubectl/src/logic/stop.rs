@@ -6,13 +6,14 @@ use std::time::Duration;
 use druid_api::upgrade_settings::upgrade_settings;
 use druid_api::{Etcd, UpgradeStatus};
 use druid_operator_core::rollout::is_image_missing;
-use druid_operator_core::status::operation::{Code, OperationState, error_cause, waiting_message};
+use druid_operator_core::status::operation::{OperationState, waiting_message};
 use druid_operator_core::upgrade_summary::StatusPhase;
 use druid_upgrade::WaitReason;
 use druid_upgrade::etcd::member::MemberName;
 use thiserror::Error;
 
 use super::etcd_object::{is_halted, is_paused, is_suspended, upgrade_phase, upgrade_status};
+use super::operator_error::OperatorError;
 use super::target::{Key, command};
 
 /// The operator repeats a refused preflight after 5 seconds. A refusal that this check clears was either fixed just
@@ -89,16 +90,16 @@ impl Stop {
             return None;
         }
 
-        let halt_code = Code::UpgradeHalted.to_string();
-        let errors = etcd.status.as_ref()?.last_errors.iter().flatten();
-        let causes: Vec<_> = errors
-            .filter(|error| error.code != halt_code)
-            .map(|error| error_cause(&error.description))
-            .collect();
-        if causes.is_empty() {
+        Self::from_operator_error(etcd)
+    }
+
+    /// Returns the operator's error, unless the latest spec may have ended it.
+    pub(super) fn from_operator_error(etcd: &Etcd) -> Option<Self> {
+        let error = OperatorError::from_status(etcd)?;
+        if error.may_be_outdated {
             return None;
         }
-        Some(Self::Failing(causes.join("; ")))
+        Some(Self::Failing(error.causes))
     }
 
     /// Returns how long the operator may need to clear this stop without the user.

@@ -798,6 +798,82 @@ fn reconciliation_reports_the_activity_and_ends_at_a_refusal() {
     assert!(row.is_over() && row.says.contains("invalid quota"));
 }
 
+/// Returns an Etcd with healthy members, for which the operator has failed to apply generation 2.
+fn failed_with(cause: &str) -> Value {
+    let at = "2026-11-24T10:00:00Z";
+    let mut object = reconciled();
+    object["metadata"]["uid"] = json!("uid-1");
+    object["status"]["lastErrors"] =
+        json!([{ "code": "C", "description": cause, "observedAt": at }]);
+    object["status"]["lastOperation"] = json!({
+        "type": "Reconcile", "state": "Error", "description": "failed", "runID": "uid-1-2", "lastUpdateTime": at,
+    });
+    object
+}
+
+#[test]
+fn wait_fails_if_the_members_are_ready_but_the_volumes_were_not_expanded() {
+    let row = waited_for(&failed_with("cannot expand PVC"));
+
+    assert!(row.is_over() && row.is_failed(), "{}", row.says);
+    assert!(row.says.contains("cannot expand PVC"), "{}", row.says);
+}
+
+#[test]
+fn wait_outlasts_a_transient_error() {
+    let mut row = Reconciliation::triggered(&("shoot".to_owned(), "main".to_owned()));
+
+    let failing = ReconciliationState::of(&read(&failed_with("status 500")));
+    for seconds in [0, 15] {
+        row.observed(&failing, seconds);
+        assert!(!row.is_over(), "{}", row.says);
+    }
+
+    row.observed(&ReconciliationState::of(&read(&reconciled())), 16);
+    assert!(row.is_over() && !row.is_failed());
+}
+
+#[test]
+fn error_of_an_earlier_spec_ends_the_wait_only_if_the_latest_spec_is_invalid_too() {
+    let mut edited = failed_with("the earlier cause");
+    edited["metadata"]["generation"] = json!(3);
+    edited["spec"]["backup"] = json!({});
+    let row = waited_for(&edited);
+    assert!(!row.is_over(), "{}", row.says);
+    assert!(row.says.contains("the earlier cause"), "{}", row.says);
+
+    edited["spec"]["etcd"]["config"] = json!({ "election-timeout": 100 });
+    assert!(waited_for(&edited).is_over());
+}
+
+#[test]
+fn timeout_reports_the_error_of_an_invalid_spec_also_during_a_rolling_update() {
+    let mut invalid = failed_with("invalid election-timeout");
+    invalid["status"]["observedGeneration"] = json!(1);
+    invalid["status"]["upgrade"] = upgrade("Rolling", None, "restarting", ["old"; 3]);
+
+    let row = waited_for(&invalid);
+    assert!(
+        row.says.contains("invalid election-timeout"),
+        "{}",
+        row.says
+    );
+}
+
+#[test]
+fn list_shows_an_error_instead_of_the_success_of_an_earlier_rolling_update() {
+    let mut object = failed_with("cannot expand PVC");
+    object["status"]["upgrade"] = upgrade("Succeeded", None, "done", ["old"; 3]);
+
+    let rows = Row::all(&[EtcdObject::from(object)], &[]);
+    let table = list(&rows, now(), Colours::Off).to_string();
+    assert!(
+        table.contains("Error") && !table.contains("Succeeded"),
+        "{table}"
+    );
+    assert_eq!(json!(rows)[0]["error"], "cannot expand PVC");
+}
+
 #[test]
 fn reconciliation_ends_on_success_or_permanent_error() {
     let key = |name: &str| ("shoot".to_owned(), name.to_owned());
