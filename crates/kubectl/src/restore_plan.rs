@@ -4,7 +4,6 @@ use std::process::ExitCode;
 
 use druid_common::clock;
 use druid_etcd::members::Members;
-use druid_operator_core::render::Spec;
 
 use super::args::RestorePlanArgs;
 use super::connect::Cluster;
@@ -21,13 +20,15 @@ pub(super) async fn run(
 ) -> Result<ExitCode, KubectlError> {
     let members = Members::new(&args.endpoints, &args.reach)?;
     let (cluster, name) = cluster.for_etcd(&args.etcd.name);
-    let etcd = cluster.etcd(&name).await?;
+    let etcd = cluster.restored_etcd(&name).await?;
     let leases = cluster.leases(&name).await;
     let sidecar = async {
-        let etcd = etcd.etcd.as_ref().map_err(ToString::to_string);
-        match etcd.and_then(|it| Spec::parse(it).map_err(|it| it.to_string())) {
-            Ok(spec) => cluster.store_report(&spec, &leases).await,
-            Err(why) => (StoreReport::Silent(why), RestoreCheck::default()),
+        match etcd.applied() {
+            Ok(applied) => cluster.store_report(&applied.spec, &leases).await,
+            Err(why) => (
+                StoreReport::Silent(why.to_string()),
+                RestoreCheck::default(),
+            ),
         }
     };
     let ((sidecar, check), asked) =

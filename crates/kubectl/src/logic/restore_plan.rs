@@ -163,7 +163,13 @@ pub struct Plan {
 }
 
 pub fn plan(observed: &RestorePlanInputs, now: Timestamp) -> Plan {
-    let etcd = observed.etcd.etcd.as_deref().ok();
+    // The members use the spec that is in effect, also while an edit is refused, suspended or awaits approval.
+    let applied = observed.etcd.applied().ok();
+    let etcd = match &applied {
+        Some(applied) => Some(&applied.etcd),
+        None => observed.etcd.readable(),
+    };
+
     let mut plan = empty_plan(&observed.etcd, now);
     plan.store = etcd.and_then(store);
     plan.present_revision = present(observed.live.as_ref());

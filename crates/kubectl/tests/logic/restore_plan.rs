@@ -374,3 +374,23 @@ fn backup_that_lacks_keys_is_a_blocker() {
     assert_eq!(created.verdict, Restorability::Action);
     assert!(created.text(now()).to_string().contains("keys are missing"));
 }
+
+#[test]
+fn plan_describes_the_store_in_use_while_an_edit_is_pending() {
+    let listed = || seen(StoreReport::Listed(read(&reported(&DELTAS, SIZE))));
+    let before_edit = plan(&listed(), now());
+
+    let other_store = json!({ "prefix": "not-applied", "provider": "Local", "container": "other" });
+    for store in [other_store, Value::Null] {
+        let mut edited = json!(etcd(3).etcd.unwrap());
+        edited["status"] = json!({ "observedGeneration": 1, "observedSpec": edited["spec"] });
+        edited["metadata"]["generation"] = json!(2);
+        edited["spec"]["backup"]["store"] = store;
+
+        let inputs = RestorePlanInputs {
+            etcd: edited.into(),
+            ..listed()
+        };
+        assert_eq!(plan(&inputs, now()), before_edit);
+    }
+}
