@@ -2,6 +2,7 @@
 
 mod create;
 mod etcd_druid_crds;
+mod etcdctl;
 mod proxies;
 mod switch_back;
 mod version_change;

@@ -208,6 +208,11 @@ fn documented_codes(text: &mut String) {
             "QueryProblem",
         ),
         (
+            "Refusals of `kubectl druid etcdctl`",
+            "kubectl/src/logic/etcdctl/problem.rs",
+            "EtcdctlProblem",
+        ),
+        (
             "Incomplete selections of `druid objects`",
             "objects/src/shortfall.rs",
             "Shortfall",

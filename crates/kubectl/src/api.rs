@@ -142,14 +142,18 @@ impl Cluster {
     }
 
     pub(super) async fn pods(&self, etcd: &str) -> Lookup<Vec<Pod>> {
+        lookup(self.list_pods(etcd).await)
+    }
+
+    pub(super) async fn list_pods(&self, etcd: &str) -> Result<Vec<Pod>, KubectlError> {
         self.owned("list pods", etcd).await
     }
 
     pub(super) async fn leases(&self, etcd: &str) -> Lookup<Vec<Lease>> {
-        self.owned("list Leases", etcd).await
+        lookup(self.owned("list Leases", etcd).await)
     }
 
-    async fn owned<K>(&self, what: &'static str, etcd: &str) -> Lookup<Vec<K>>
+    async fn owned<K>(&self, what: &'static str, etcd: &str) -> Result<Vec<K>, KubectlError>
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
         K: Clone + DeserializeOwned + std::fmt::Debug,
@@ -160,7 +164,7 @@ impl Cluster {
             .map(|(name, value)| format!("{name}={value}"))
             .collect();
         let labelled = ListParams::default().labels(&labels.join(","));
-        lookup(self.listed(what, &api, labelled).await)
+        self.listed(what, &api, labelled).await
     }
 
     pub(super) async fn warnings(&self) -> Lookup<Vec<Event>> {

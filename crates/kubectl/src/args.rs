@@ -2,6 +2,7 @@
 
 mod create;
 mod etcd_names;
+mod etcdctl;
 mod overview;
 pub(super) mod query;
 mod recreate;
@@ -20,6 +21,7 @@ use druid_util::duration::{DurationError, GoDuration};
 use jiff::Timestamp;
 
 pub(super) use self::create::CreateArgs;
+pub(super) use self::etcdctl::EtcdctlArgs;
 pub(super) use self::overview::{BackupsArgs, EtcdStatusArgs};
 pub(super) use self::recreate::RecreateArgs;
 pub(super) use self::version_change::VersionChangeArgs;
@@ -42,6 +44,7 @@ Examples:
   kubectl druid list -A
   kubectl druid status main -n shoot
   kubectl druid doctor main -n shoot
+  kubectl druid etcdctl main -n shoot -- get /greeting
   kubectl druid restore-plan main -n shoot
   kubectl druid upgrade start main -n shoot --to 3.7 --wait
   kubectl druid upgrade status -A -w
@@ -87,6 +90,7 @@ Exit codes: 0 no blockers; 1 a blocker was found, or a check could not run.")]
         output: Format,
     },
     Doctor(Box<DoctorArgs>),
+    Etcdctl(EtcdctlArgs),
     RestorePlan(Box<RestorePlanArgs>),
     #[command(flatten)]
     Query(Box<query::QueryArgs>),

@@ -9,6 +9,7 @@ use druid_upgrade::problem::Diagnostic as _;
 use kube::config::InClusterError;
 use thiserror::Error;
 
+use crate::logic::etcdctl::EtcdctlProblem;
 use crate::logic::query::problem::{DELETED_ETCD_HINT, QueryProblem};
 use crate::logic::version_change::VersionRefusal;
 use crate::logic::{InvalidChange, NotChosen, Unanswered};
@@ -153,6 +154,8 @@ pub(super) enum KubectlError {
     Unanswered(#[from] Unanswered),
     #[error("{}; {}", .0.problem(), .0.remedy())]
     Query(#[from] QueryProblem),
+    #[error("{}; {}", .0.problem(), .0.remedy())]
+    Etcdctl(#[from] EtcdctlProblem),
     #[error("cannot install the signal handlers: {0}")]
     Signals(std::io::Error),
     /// The user declined the confirmation prompt.
@@ -224,6 +227,7 @@ impl KubectlError {
             | Self::NotChosen(_)
             | Self::Unanswered(_)
             | Self::Query(_)
+            | Self::Etcdctl(_)
             | Self::Signals(_)
             | Self::Declined
             | Self::RestoreInProgress { .. }

@@ -11,6 +11,7 @@ const GROUPS: &[CommandGroup] = &[
             "list",
             "status",
             "doctor",
+            "etcdctl",
             "tasks",
             "list-resources",
         ],

@@ -1,6 +1,6 @@
 //! `kubectl druid`: creates, inspects and changes Etcds through the API server. `crate::logic` builds the output.
 //!
-//! The plugin connects to members directly only with `--endpoints`.
+//! The plugin connects to members directly only with `--endpoints`. `etcdctl` reaches them through the API server too.
 //!
 //! The binary calls `is_plugin`, `parse` and `run`, or `complete` for shell completion. Start reading at `args.rs`,
 //! which lists the subcommands, and continue with the module of a subcommand.
@@ -14,12 +14,14 @@ mod connect;
 mod create;
 mod doctor;
 mod error;
+mod etcdctl;
 mod help;
 mod list;
 pub mod logic;
 mod maintenance;
 mod move_cluster;
 mod output;
+mod permissions;
 mod preflight;
 mod query;
 mod reconciliation;
@@ -33,6 +35,7 @@ mod rollout;
 mod rotate_ca;
 mod several;
 mod sidecar;
+mod signals;
 mod snapshot;
 mod status;
 mod stored_state;
@@ -178,6 +181,7 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
             return preflight::run(&cluster, etcd, *to, *output).await;
         }
         Command::Doctor(doctor) => return Box::pin(doctor::run(&cluster, doctor)).await,
+        Command::Etcdctl(args) => return Box::pin(etcdctl::run(&cluster, args)).await,
         Command::RestorePlan(of) => return Box::pin(restore_plan::run(&cluster, of)).await,
         Command::Snapshot(snapshot) => snapshot::run(&cluster, snapshot).await?,
         Command::Defrag(defrag) => maintenance::defrag(&cluster, defrag).await?,
@@ -327,6 +331,8 @@ mod tests {
             "kubectl-druid upgrade status main -A",
             "kubectl-druid upgrade pause shoot/main -A",
             "kubectl-druid doctor a/b/c",
+            "kubectl-druid etcdctl main",
+            "kubectl-druid etcdctl main get key",
             "kubectl-druid list-resources main -f nodes",
             "kubectl-druid version --short -o json",
             "kubectl-druid server",

@@ -11,6 +11,7 @@ pub mod create;
 pub mod doctor;
 mod documents;
 pub(crate) mod etcd_object;
+pub mod etcdctl;
 mod fields;
 pub(crate) mod image;
 mod list;

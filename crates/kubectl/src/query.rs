@@ -4,11 +4,9 @@
 //! memory nor its volume. `pod` manages that pod, `agent` runs in it, and `stream` receives the output through exec.
 
 pub(super) mod agent;
-mod permissions;
 mod pod;
 mod stream;
 
-use std::io;
 use std::process::ExitCode;
 
 use druid_api::Etcd;
@@ -18,7 +16,6 @@ use druid_operator_core::status::Lookup;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use kube::ResourceExt as _;
-use tokio::signal::unix::{SignalKind, signal};
 
 use self::pod::QueryPod;
 use self::stream::Printer;
@@ -31,10 +28,21 @@ use crate::logic::query::problem::QueryProblem;
 use crate::logic::query::protocol::{PIPED_CONFIG, ProviderConfig, Request};
 use crate::logic::{EtcdObject, Name, namesake};
 use crate::output::{INTERRUPTED, eprint_line};
+use crate::permissions;
 use crate::sidecar::MemberAnswers;
+use crate::signals::Signals;
 
 /// The exit code of a query that has no result.
 const FAILED: u8 = 1;
+
+/// Verbs and resources. An exec over a WebSocket is a `get`, and Kubernetes 1.35 and later also require `create`.
+const PERMISSIONS: [(&str, &str); 5] = [
+    ("create", "pods"),
+    ("get", "pods"),
+    ("delete", "pods"),
+    ("create", "pods/exec"),
+    ("get", "pods/exec"),
+];
 
 pub(super) async fn run(cluster: &Cluster, args: &QueryArgs) -> Result<ExitCode, KubectlError> {
     let request = Request {
@@ -50,7 +58,7 @@ pub(super) async fn run(cluster: &Cluster, args: &QueryArgs) -> Result<ExitCode,
     let Some(access) = BackupAccess::from_template(&etcd, &members) else {
         return Err(QueryProblem::NoBackupStore { etcd: name }.into());
     };
-    permissions::require(&cluster).await?;
+    require_permissions(&cluster).await?;
 
     let node = match &args.pod.node {
         None if access.is_local() => find_local_store(&cluster, &etcd).await,
@@ -58,7 +66,7 @@ pub(super) async fn run(cluster: &Cluster, args: &QueryArgs) -> Result<ExitCode,
     };
 
     // From here on, a signal must not end the plugin before it has deleted the pod.
-    let interrupted = interruption().map_err(KubectlError::Signals)?;
+    let mut signals = Signals::install().map_err(KubectlError::Signals)?;
     let pod = create_pod(&cluster, &access, node, args).await?;
     eprint_line(format_args!(
         "Reading the backups of Etcd {name} in pod {}",
@@ -78,11 +86,23 @@ pub(super) async fn run(cluster: &Cluster, args: &QueryArgs) -> Result<ExitCode,
     };
     let result = tokio::select! {
         result = Box::pin(query) => result,
-        () = interrupted => Ok(INTERRUPTED),
+        _ = signals.next() => Ok(INTERRUPTED),
     };
 
     pod.delete().await;
     result.map(ExitCode::from)
+}
+
+/// The plugin must create no pod that it cannot use or delete.
+async fn require_permissions(cluster: &Cluster) -> Result<(), QueryProblem> {
+    let missing = permissions::missing(cluster, &PERMISSIONS).await;
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(QueryProblem::Forbidden {
+        namespace: cluster.namespace.clone(),
+        missing,
+    })
 }
 
 /// Queries no member unless the command reports the lag of the backup.
@@ -256,18 +276,4 @@ fn query_arguments(access: &BackupAccess<'_>, args: &QueryArgs, request: &Reques
 
     arguments.extend_from_slice(&args.forwarded);
     arguments
-}
-
-/// Installs the signal handlers at once, and returns a future for the first signal.
-fn interruption() -> io::Result<impl Future<Output = ()>> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut hangup = signal(SignalKind::hangup())?;
-    Ok(async move {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
-        }
-    })
 }

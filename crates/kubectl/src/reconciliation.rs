@@ -102,12 +102,7 @@ pub(super) async fn follow(
 
 /// Under etcd-druid's CRD, only the state ConfigMap shows a refusal. A user who may not read it can still wait.
 async fn read(cluster: &Cluster, name: &str) -> Result<Box<Etcd>, KubectlError> {
-    let etcd = cluster.etcd(name).await?;
-    if !etcd.needs_stored_state() {
-        return parsed(etcd);
-    }
-    let restored = cluster.with_stored_state(etcd.clone()).await;
-    parsed(restored.unwrap_or(etcd))
+    parsed(cluster.etcd_with_optional_state(name).await?)
 }
 
 /// Prints the changes to stderr. A failure is left to the final error.

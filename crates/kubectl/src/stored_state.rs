@@ -65,6 +65,18 @@ impl Cluster {
         Ok(states.await.unwrap_or_default().restore(etcd))
     }
 
+    /// The same without a warning, for commands that work without the state, and do not report it.
+    pub(super) async fn etcd_with_optional_state(
+        &self,
+        name: &str,
+    ) -> Result<EtcdObject, KubectlError> {
+        let etcd = self.etcd(name).await?;
+        if !etcd.needs_stored_state() {
+            return Ok(etcd);
+        }
+        Ok(self.with_stored_state(etcd.clone()).await.unwrap_or(etcd))
+    }
+
     /// The same for commands that write. They fail instead of deciding on incomplete state.
     pub(super) async fn etcd_to_change(&self, name: &str) -> Result<EtcdObject, KubectlError> {
         let etcd = self.etcd(name).await?;

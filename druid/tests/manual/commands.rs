@@ -44,9 +44,10 @@ fn unknown(written: &str, commands: &BTreeMap<String, String>) -> Option<String>
         (None, Some(rest)) => ("druid".to_owned(), rest),
         (None, None) => return None,
     };
+    // The words after `|` or `--` belong to another program.
     let mut words = rest
         .split_whitespace()
-        .take_while(|it| *it != "|")
+        .take_while(|it| !matches!(*it, "|" | "--"))
         .peekable();
     while let Some(longer) = words.peek().map(|it| format!("{name} {it}")) {
         if !commands.contains_key(&longer) {

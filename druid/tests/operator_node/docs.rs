@@ -40,6 +40,11 @@ impl Shell {
         shell
     }
 
+    fn install_etcdctl(&self) {
+        let etcdctl = tutorial::etcdctl_directory().join("etcdctl");
+        symlink(etcdctl, self.dir.path().join("etcdctl")).unwrap();
+    }
+
     pub(crate) fn run(&self, commands: &str, code: i32) {
         self.execute(commands, code);
     }
@@ -282,7 +287,7 @@ fn tutorial_cluster_is_upgraded_cloned_reconfigured_scaled_and_deleted() {
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "guide-first");
     let shell = Shell::new(&ns);
-    ns.operator.cluster.load_tutorial_client_image();
+    shell.install_etcdctl();
 
     tutorial::follow(
         // The tutorial shows the output for the namespace `default`.

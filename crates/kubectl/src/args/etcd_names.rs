@@ -15,6 +15,7 @@ impl Command {
             Self::Backups(args) => slice::from_ref(&args.etcd.name),
             Self::Preflight { etcd, .. } => slice::from_ref(&etcd.name),
             Self::Doctor(args) => slice::from_ref(&args.etcd.name),
+            Self::Etcdctl(args) => slice::from_ref(&args.etcd.name),
             Self::RestorePlan(args) => slice::from_ref(&args.etcd.name),
             Self::Move(args) => slice::from_ref(&args.source.name),
             Self::Snapshot(args) => slice::from_ref(&args.etcd.name),

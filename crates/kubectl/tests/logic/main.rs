@@ -3,5 +3,6 @@
 mod cli;
 mod create;
 mod doctor;
+mod etcdctl;
 mod restore_plan;
 mod version_change;

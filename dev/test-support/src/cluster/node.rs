@@ -48,11 +48,6 @@ impl Cluster {
         std::fs::remove_file(archive).unwrap();
     }
 
-    /// Loads the image of the tutorial's client pod.
-    pub fn load_tutorial_client_image(&self) {
-        crate::docs::tutorial::load_client_image(self.the_node());
-    }
-
     /// Loads the image [`Self::image`] of `label`, with the etcd binary of `release` in it.
     pub fn load_mislabelled_image(&self, label: &str, release: &str) {
         self.load_image_with(crate::druid_binary(), label, release);

@@ -1,17 +1,13 @@
 //! Follows the tutorial, and compares the output that it shows with the real output.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
-use testbed::cluster::Node;
-use testbed::image;
 use testbed::packages::{Package, Packages};
 
 use super::{fenced, read};
 
 const PAGE: &str = "getting-started/first-cluster.md";
-
-/// The image of the tutorial's client pod.
-const CLIENT_IMAGE: &str = "registry.k8s.io/etcd:3.6.4-0";
 
 const ETCDCTL: Packages = Packages {
     name: "etcdctl",
@@ -24,15 +20,9 @@ const ETCDCTL: Packages = Packages {
     otherwise: "skip this test with `--skip tutorial`",
 };
 
-/// Loads a stand-in for the client pod's image, because a test node cannot pull it. It contains a real `etcdctl`.
-pub fn load_client_image(node: &Node) {
-    assert!(read(PAGE).contains(CLIENT_IMAGE));
-    let etcdctl = ETCDCTL.directory().unwrap().join("etcdctl");
-    let directory = tempfile::tempdir().unwrap();
-    let archive = directory.path().join("client.tar");
-
-    image::single_program(&etcdctl, "etcdctl", CLIENT_IMAGE, &archive).unwrap();
-    node.load(&archive).unwrap();
+/// Returns the directory of the `etcdctl` that the tutorial's reader has installed, and downloads it if necessary.
+pub fn etcdctl_directory() -> PathBuf {
+    ETCDCTL.directory().unwrap()
 }
 
 /// Runs the tutorial with `run`, which returns stdout. Calls `before_cleanup` while the Etcd exists.

@@ -78,7 +78,8 @@ fn manifest_works_on_the_oldest_kubernetes() {
 fn follow_tutorial(user: &User, before_cleanup: impl FnOnce()) {
     let await_operator = example("getting-started/installation.md", "rollout status", &[]);
     user.run(&format!("{await_operator} --timeout=3m"));
-    tutorial::load_client_image(&user.node);
+    let etcdctl = tutorial::etcdctl_directory().join("etcdctl");
+    user.run(&format!("ln -s '{}' .", etcdctl.display()));
     tutorial::follow(|commands| user.run(commands), before_cleanup);
 }
 
@@ -124,8 +125,7 @@ fn upgrade(user: &User) {
 fn assert_pulled_by_digest(user: &User) {
     let released = user.run("cat images.txt");
     let pulls = user.run("kubectl get events -A --field-selector=reason=Pulling");
-    // `kubectl run` has labeled the tutorial's client pod, whose image is not part of the release.
-    let images = user.run("kubectl get pods -A -l '!run' -o jsonpath={.items[*].spec..image}");
+    let images = user.run("kubectl get pods -A -o jsonpath={.items[*].spec..image}");
     assert!(images.contains(&format!(":etcd-{LATEST_3_7}-")));
     for image in images.split_whitespace() {
         assert!(released.lines().any(|it| it == image), "{image}");

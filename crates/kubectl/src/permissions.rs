@@ -1,35 +1,19 @@
-//! Checks the user's RBAC permissions first, so that the plugin creates no pod that it cannot use or delete.
+//! Checks the user's RBAC permissions before a command starts anything that it could not finish.
 
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview};
 use kube::api::{Api, PostParams};
 
 use crate::connect::Cluster;
-use crate::logic::query::problem::QueryProblem;
 
-/// Verbs and resources. An exec over a WebSocket is a `get`, and Kubernetes 1.35 and later also require `create`.
-const REQUIRED: [(&str, &str); 5] = [
-    ("create", "pods"),
-    ("get", "pods"),
-    ("delete", "pods"),
-    ("create", "pods/exec"),
-    ("get", "pods/exec"),
-];
-
-pub(super) async fn require(cluster: &Cluster) -> Result<(), QueryProblem> {
+/// Returns those of the `required` verbs and resources that the user lacks in the namespace, as `VERB RESOURCE`.
+pub(super) async fn missing(cluster: &Cluster, required: &[(&str, &str)]) -> Vec<String> {
     let mut missing = Vec::new();
-    for (verb, resource) in REQUIRED {
+    for (verb, resource) in required {
         if is_denied(cluster, verb, resource).await {
             missing.push(format!("{verb} {resource}"));
         }
     }
-
-    if missing.is_empty() {
-        return Ok(());
-    }
-    Err(QueryProblem::Forbidden {
-        namespace: cluster.namespace.clone(),
-        missing,
-    })
+    missing
 }
 
 /// A failed review denies nothing, because the API server authorizes the real request anyway.
