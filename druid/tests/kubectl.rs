@@ -189,6 +189,21 @@ fn pods_of(cluster: &Cluster, namespace: &str, ready: usize) {
     }
 }
 
+/// Creates the bound PVCs of the Etcd `main`.
+fn pvcs_of(cluster: &Cluster, namespace: &str, size: &str) {
+    let pvcs = [0, 1, 2].map(|ordinal| {
+        json!({
+            "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+            "metadata": { "name": format!("main-main-{ordinal}"), "namespace": namespace },
+            "spec": {
+                "accessModes": ["ReadWriteOnce"], "volumeName": format!("{namespace}-{ordinal}"),
+                "resources": { "requests": { "storage": size } },
+            },
+        })
+    });
+    cluster.apply(&pvcs);
+}
+
 #[tokio::test]
 async fn etcds_are_listed_with_their_versions() {
     let cluster = Cluster::shared();

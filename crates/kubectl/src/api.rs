@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Event, Pod, Secret};
+use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod, Secret};
 use kube::api::{
     Api, ApiResource, DynamicObject, ListParams, ObjectList, Patch, PatchParams, PostParams,
 };
@@ -165,6 +165,12 @@ impl Cluster {
             .collect();
         let labelled = ListParams::default().labels(&labels.join(","));
         self.listed(what, &api, labelled).await
+    }
+
+    /// Lists all PVCs in the namespace. A StatefulSet finds its PVCs by name, so they may lack the Etcd's labels.
+    pub(super) async fn pvcs(&self) -> Result<Vec<PersistentVolumeClaim>, KubectlError> {
+        let api = self.of(Some(&self.namespace));
+        self.listed("list PVCs", &api, ListParams::default()).await
     }
 
     pub(super) async fn warnings(&self) -> Lookup<Vec<Event>> {

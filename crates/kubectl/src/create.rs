@@ -22,8 +22,9 @@ use super::error::KubectlError;
 use super::output::{INTERRUPTED, eprint_line, say, show};
 use super::reconciliation::{follow, print_progress};
 use crate::logic::create::{
-    CreateOptions, ImageSource, ImagesUnknown, Refusal, Topology, image_source, keep_min_domains,
-    manifest, read_releases, require_same, require_unused_store, select_version, specified_version,
+    CreateOptions, ExistingData, ImageSource, ImagesUnknown, Refusal, Topology, image_source,
+    keep_min_domains, manifest, read_releases, require_same, require_unused_store, select_version,
+    specified_version,
 };
 use crate::logic::{Documents, Reconciliation, ReconciliationState};
 
@@ -35,7 +36,7 @@ pub(super) async fn run(cluster: &Cluster, args: &CreateArgs) -> Result<ExitCode
     let options = args.options(&cluster.namespace);
 
     if args.dry_run {
-        let version = version(&cluster, args).await?;
+        let version = version(&cluster, args, &options).await?;
         let etcd = build(&options, version, topology(&cluster).await)?;
         let format = match args.output {
             Format::Json => Format::Json,
@@ -46,7 +47,7 @@ pub(super) async fn run(cluster: &Cluster, args: &CreateArgs) -> Result<ExitCode
     }
 
     let (etcd, message) = match cluster.readable(&name).await {
-        Ok(existing) => Box::pin(confirm_existing(&cluster, args, &options, &existing)).await?,
+        Ok(existing) => confirm_existing(args, &options, &existing)?,
         Err(KubectlError::NoEtcd { .. }) => Box::pin(create(&cluster, args, &options)).await?,
         Err(error) => return Err(error),
     };
@@ -73,7 +74,7 @@ async fn create(
     args: &CreateArgs,
     options: &CreateOptions,
 ) -> Result<(Etcd, Lines), KubectlError> {
-    let version = version(cluster, args).await?;
+    let version = version(cluster, args, options).await?;
     let etcd = build(options, version, topology(cluster).await)?;
 
     // This check comes first, because it names a missing namespace, in which every Secret would be missing too.
@@ -87,17 +88,13 @@ async fn create(
 }
 
 /// Like [`create`], for an Etcd that an earlier run may have created.
-async fn confirm_existing(
-    cluster: &Cluster,
+fn confirm_existing(
     args: &CreateArgs,
     options: &CreateOptions,
     existing: &Etcd,
 ) -> Result<(Etcd, Lines), KubectlError> {
     // The same command must still succeed after the operator has received a newer image.
-    let version = match args.members.etcd_version.or(specified_version(existing)) {
-        Some(version) => version,
-        None => version(cluster, args).await?,
-    };
+    let version = args.members.etcd_version.or(specified_version(existing));
     let mut etcd = manifest(options, version, None)?.etcd;
     keep_min_domains(&mut etcd, existing);
     require_same(existing, &etcd)?;
@@ -112,7 +109,7 @@ async fn confirm_existing(
 /// Builds the manifest, and prints its warnings.
 fn build(
     options: &CreateOptions,
-    version: Minor,
+    version: Option<Minor>,
     topology: Option<Topology>,
 ) -> Result<Etcd, Refusal> {
     let manifest = manifest(options, version, topology)?;
@@ -129,20 +126,48 @@ async fn topology(cluster: &Cluster) -> Option<Topology> {
     Some(Topology::from_nodes(&nodes.ok()?))
 }
 
-async fn version(cluster: &Cluster, args: &CreateArgs) -> Result<Minor, Refusal> {
+/// Selects `spec.upgrade.version`, and reports existing PVCs. Returns `None` to keep the version of their data.
+async fn version(
+    cluster: &Cluster,
+    args: &CreateArgs,
+    options: &CreateOptions,
+) -> Result<Option<Minor>, Refusal> {
     let requested = args.members.etcd_version;
-    let releases = operator_releases(cluster, &args.operator.operator_namespace).await;
+    let existing = existing_data(cluster, options).await;
+    if let Some(existing) = &existing {
+        existing.notice(requested).lines().for_each(eprint_line);
+    }
+    let keeps_version = existing.is_some() && requested.is_none();
 
+    let releases = operator_releases(cluster, &args.operator.operator_namespace).await;
     match (releases, requested) {
-        (Ok(releases), _) => select_version(&releases, requested),
+        (Ok(releases), _) => {
+            // This also refuses an operator whose sidecar lacks features of the manifest.
+            let selected = select_version(&releases, requested)?;
+            Ok(if keeps_version { None } else { Some(selected) })
+        }
         // A tenant usually may not read the operator's namespace.
         (Err(cause), Some(version)) => {
             eprint_line(format_args!(
                 "warning: cannot check that the operator has an image of etcd {version}: {cause}"
             ));
-            Ok(version)
+            Ok(Some(version))
         }
+        (Err(_), None) if keeps_version => Ok(None),
         (Err(cause), None) => Err(Refusal::VersionUnknown(cause)),
+    }
+}
+
+async fn existing_data(cluster: &Cluster, options: &CreateOptions) -> Option<ExistingData> {
+    match Box::pin(cluster.pvcs()).await {
+        Ok(pvcs) => ExistingData::find(options, &pvcs),
+        // Creating an Etcd does not require the permission to list PVCs.
+        Err(cause) => {
+            eprint_line(format_args!(
+                "warning: cannot check for the PVCs of an earlier Etcd, whose data would get the new Etcd's version: {cause}"
+            ));
+            None
+        }
     }
 }
 

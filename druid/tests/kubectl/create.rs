@@ -7,7 +7,7 @@ use test_support::cluster::Cluster;
 use test_support::docs::repository;
 use test_support::kube_api::{client, define};
 
-use super::{druid, fails, output_text, set, stored, succeeds, updated};
+use super::{druid, fails, output_text, pvcs_of, set, stored, succeeds, updated};
 
 const GOLDEN_MANIFEST: &str = "crates/kubectl/tests/golden/create.yaml";
 const NAMESPACE: &str = "shop";
@@ -109,6 +109,47 @@ async fn etcd_is_created_once_and_equals_the_printed_manifest() {
     let printed = succeeds(create(&cluster, "--wait -o json"));
     let printed: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!(printed["spec"], created["spec"]);
+}
+
+#[tokio::test]
+async fn existing_pvcs_are_reported_and_keep_their_version_unless_one_is_requested() {
+    let cluster = Cluster::shared();
+    let client = client(&cluster).await;
+    define(&client).await;
+    let namespace = "recreated";
+    cluster.kubectl(&["create", "namespace", namespace]);
+    pvcs_of(&cluster, namespace, "5Gi");
+
+    let create = |flags: &str| {
+        let mut command = druid(&cluster, namespace, &["create", "main", "-o", "json"]);
+        command
+            .arg("--store=local://demo/main")
+            .args(flags.split_whitespace());
+        let output = command.output().unwrap();
+        let (manifest, messages) = output_text(&output);
+        assert!(output.status.success(), "{messages}");
+        let manifest: Value = serde_json::from_str(&manifest).unwrap();
+        (manifest["spec"]["upgrade"].clone(), messages)
+    };
+
+    let (upgrade, messages) = create("--dry-run --etcd-version 3.7");
+    assert_eq!(upgrade["version"], "3.7");
+    assert!(
+        messages.contains("existing PVCs: main-main-0"),
+        "{messages}"
+    );
+    assert!(messages.contains("rolls back to etcd 3.7"), "{messages}");
+
+    for flags in ["--dry-run", ""] {
+        let (upgrade, messages) = create(flags);
+        assert_eq!(upgrade, Value::Null);
+        assert!(messages.contains("keep the minor version"), "{messages}");
+    }
+    let created = stored(&client, namespace, "main").await;
+    assert_eq!(created["spec"]["upgrade"], Value::Null);
+
+    let (_, messages) = create("");
+    assert!(messages.contains("nothing was changed"), "{messages}");
 }
 
 #[test]

@@ -26,6 +26,8 @@ const MAX_SIZE: i64 = 1 << 50;
 /// By default, the Etcd has three members spread over nodes and zones, the newest etcd version that the operator has an
 /// image for, managed TLS, volumes that fit the quota, resource requests, a restore window of 24 hours and daily restore
 /// tests. The command never changes an existing Etcd.
+///
+/// If a deleted Etcd of the same name has left its PVCs, the members start with that data, and keep its minor version.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Exit codes: 0 the Etcd was created or already exists with this spec and, with --wait, is ready and
@@ -108,7 +110,7 @@ pub(crate) struct MemberArgs {
     /// The number of members. Three tolerate one failure, and five tolerate two.
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_MEMBERS)))]
     replicas: u16,
-    /// The minor version of etcd, such as 3.6. Default: the newest that the operator has an image for.
+    /// The minor version of etcd, such as 3.6. Default: that of existing PVCs, or the newest that the operator has an image for.
     #[arg(long, value_name = "VERSION", value_parser = minor_version)]
     pub(crate) etcd_version: Option<Minor>,
     /// How to distribute the members.

@@ -1,8 +1,9 @@
 //! `kubectl druid create`: builds the manifest of a production Etcd.
 //!
 //! The CRD's defaults are etcd-druid's, and cannot change without changing existing Etcds. The manifest therefore
-//! states every choice, and means the same to any later operator.
+//! states every choice, and means the same to any later operator. The exception is the version of [`ExistingData`].
 
+mod existing_data;
 mod images;
 mod refusal;
 mod schema;
@@ -27,6 +28,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
 use serde_json::json;
 use thiserror::Error;
 
+pub use existing_data::ExistingData;
 pub use images::{ImageSource, image_source, read_releases, select_version};
 pub(crate) use refusal::version_list;
 pub use refusal::{ImagesUnknown, Refusal};
@@ -112,10 +114,11 @@ pub struct Manifest {
     pub warnings: Vec<CreateWarning>,
 }
 
-/// Builds the Etcd, and validates it as the operator will. `topology` is `None` if the nodes are unknown.
+/// Builds the Etcd, and validates it as the operator will. `version` is `None` to keep the version of existing data, and
+/// `topology` is `None` if the nodes are unknown.
 pub fn manifest(
     options: &CreateOptions,
-    version: Minor,
+    version: Option<Minor>,
     topology: Option<Topology>,
 ) -> Result<Manifest, Refusal> {
     let needed = volume_size(options.quota, options.replicas);
@@ -130,7 +133,7 @@ pub fn manifest(
             &labels,
         )),
         labels,
-        upgrade: Some(Upgrade {
+        upgrade: version.map(|version| Upgrade {
             version: Some(version.to_string()),
             ..Upgrade::default()
         }),
@@ -278,14 +281,19 @@ impl CreateOptions {
     }
 
     /// Describes a new Etcd, and how to use it.
-    pub fn summary(&self, version: Minor) -> Lines {
+    pub fn summary(&self, version: Option<Minor>) -> Lines {
         let Self {
             namespace, name, ..
         } = self;
         let mut lines = Lines::default();
-        lines.add(format_args!(
-            "Created Etcd {namespace}/{name} with etcd {version}."
-        ));
+        match version {
+            Some(version) => lines.add(format_args!(
+                "Created Etcd {namespace}/{name} with etcd {version}."
+            )),
+            None => lines.add(format_args!(
+                "Created Etcd {namespace}/{name} with the etcd version of its data."
+            )),
+        }
 
         let address = format!("{name}-client.{namespace}.svc:2379");
         if self.has_managed_tls {

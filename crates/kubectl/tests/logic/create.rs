@@ -54,7 +54,7 @@ fn on_s3() -> CreateOptions {
 }
 
 fn etcd(options: &CreateOptions) -> Etcd {
-    manifest(options, NEWEST, ONE_NODE).unwrap().etcd
+    manifest(options, Some(NEWEST), ONE_NODE).unwrap().etcd
 }
 
 fn spec(options: &CreateOptions) -> Value {
@@ -63,7 +63,7 @@ fn spec(options: &CreateOptions) -> Value {
 
 #[test]
 fn default_manifest_states_every_choice() {
-    let manifest = manifest(&on_s3(), NEWEST, ONE_NODE).unwrap();
+    let manifest = manifest(&on_s3(), Some(NEWEST), ONE_NODE).unwrap();
     assert_eq!(manifest.warnings, []);
 
     let yaml = druid_common::output::yaml(&manifest.etcd);
@@ -92,7 +92,7 @@ fn unsafe_choices_are_accepted_with_a_warning() {
         capacity: quantity("16Gi"),
         needed: quantity("28Gi"),
     };
-    let warnings = manifest(&options, NEWEST, ONE_NODE).unwrap().warnings;
+    let warnings = manifest(&options, Some(NEWEST), ONE_NODE).unwrap().warnings;
     assert_eq!(warnings, [small_volume, CreateWarning::LocalStore]);
 }
 
@@ -142,7 +142,7 @@ fn evicted_member_waits_for_a_free_node_or_zone_if_enough_exist() {
         (Spread::BestEffort, THREE_ZONES, [None, None], None),
     ] {
         let options = CreateOptions { spread, ..on_s3() };
-        let manifest = manifest(&options, NEWEST, topology).unwrap();
+        let manifest = manifest(&options, Some(NEWEST), topology).unwrap();
 
         let scheduling = manifest.etcd.spec.scheduling_constraints.unwrap();
         let constraints = scheduling.topology_spread_constraints.unwrap();
@@ -177,7 +177,7 @@ fn tainted_nodes_and_their_zones_are_not_counted() {
 
 #[test]
 fn existing_etcd_matches_after_the_nodes_have_changed() {
-    let on = |topology| manifest(&on_s3(), NEWEST, topology).unwrap().etcd;
+    let on = |topology| manifest(&on_s3(), Some(NEWEST), topology).unwrap().etcd;
 
     for (before, now) in [(ONE_NODE, THREE_ZONES), (THREE_ZONES, None)] {
         let existing = on(before);
@@ -255,7 +255,7 @@ fn spec_that_the_operator_would_reject_is_refused() {
         },
     ];
     for options in invalid {
-        let message = manifest(&options, NEWEST, ONE_NODE)
+        let message = manifest(&options, Some(NEWEST), ONE_NODE)
             .unwrap_err()
             .to_string();
         assert!(message.starts_with("InvalidSpec: "), "{message}");
@@ -265,7 +265,7 @@ fn spec_that_the_operator_would_reject_is_refused() {
 
 #[test]
 fn values_that_the_crd_would_reject_are_refused() {
-    let refusal = |options: &CreateOptions| manifest(options, NEWEST, ONE_NODE).err();
+    let refusal = |options: &CreateOptions| manifest(options, Some(NEWEST), ONE_NODE).err();
 
     for bucket in ["ab", "bucket-", "_bucket", "my+bucket", &"b".repeat(64)] {
         let options = options(&format!("s3://{bucket}/main"));
