@@ -60,7 +60,9 @@ pub use processes::{
     ContainerFailure, Process, container_failure, endpoint, etcd_restarts, incarnation,
     manually_changed_template, process, stranded,
 };
-pub use pvcs::{Growth, LeftoverPvc, growth, is_bound, pvc_warning, unscheduled_pvcs};
+pub use pvcs::{
+    Growth, LeftoverPvc, growth, is_bound, pvc_warning, requested_size, unscheduled_pvcs,
+};
 pub use readiness_update::{LeaseAges, MemberObjects, ReadinessStep, readiness_step};
 pub use releases::tagged_version;
 pub use releases::{Releases, UnknownRelease, template_image};

@@ -74,12 +74,18 @@ pub enum Growth {
     AwaitsBinding,
     /// This merge patch expands the PVC.
     Expand(Value),
-    /// The PVC is larger, and cannot shrink.
+    /// Even the smallest PVC is larger, and cannot shrink.
     CannotShrink(SpecError),
 }
 
-/// Decides whether a PVC must be expanded. `initial_bytes` is the size in the StatefulSet's volume claim template.
-pub fn growth(pvc: &PersistentVolumeClaim, wanted: Quantity, initial_bytes: Option<i64>) -> Growth {
+/// Decides whether a PVC must be expanded. `member_pvcs` are the PVCs of all members, and `initial_bytes` is the size in the
+/// StatefulSet's volume claim template.
+pub fn growth(
+    pvc: &PersistentVolumeClaim,
+    member_pvcs: &[PersistentVolumeClaim],
+    wanted: Quantity,
+    initial_bytes: Option<i64>,
+) -> Growth {
     if pvc.metadata.deletion_timestamp.is_some() {
         return Growth::Unchanged;
     }
@@ -97,6 +103,9 @@ pub fn growth(pvc: &PersistentVolumeClaim, wanted: Quantity, initial_bytes: Opti
         })),
         // The spec requests no resize, so a PVC that an autoscaler or an administrator has enlarged is no error.
         Ordering::Greater if initial_bytes == Some(wanted.value()) => Growth::Unchanged,
+        // The smallest PVC is the size of the cluster. A larger one has usually come from the immutable template, and
+        // demanding its size would only move the error to the smaller PVCs.
+        Ordering::Greater if has_smaller_pvc(member_pvcs, current) => Growth::Unchanged,
         Ordering::Greater => Growth::CannotShrink(SpecError::VolumeSmaller {
             pvc: pvc.metadata.name.clone().unwrap_or_default(),
             has: current.to_string(),
@@ -105,7 +114,12 @@ pub fn growth(pvc: &PersistentVolumeClaim, wanted: Quantity, initial_bytes: Opti
     }
 }
 
-fn requested_size(pvc: &PersistentVolumeClaim) -> Option<Quantity> {
+fn has_smaller_pvc(pvcs: &[PersistentVolumeClaim], size: Quantity) -> bool {
+    let mut sizes = pvcs.iter().filter_map(requested_size);
+    sizes.any(|other| other.value() < size.value())
+}
+
+pub fn requested_size(pvc: &PersistentVolumeClaim) -> Option<Quantity> {
     let resources = pvc.spec.as_ref()?.resources.as_ref()?;
     let storage = resources.requests.as_ref()?.get("storage")?;
     storage.0.parse().ok()
@@ -176,12 +190,21 @@ mod tests {
             "metadata": { "resourceVersion": "7" },
             "spec": { "resources": { "requests": { "storage": "25Gi" } } },
         });
-        assert_eq!(growth(&pvc("16Gi"), wanted, None), Growth::Expand(patch));
-        assert_eq!(growth(&pvc("25600Mi"), wanted, None), Growth::Unchanged);
-        let Growth::CannotShrink(problem) = growth(&pvc("32Gi"), wanted, None) else {
+        assert_eq!(
+            growth(&pvc("16Gi"), &[], wanted, None),
+            Growth::Expand(patch)
+        );
+        assert_eq!(
+            growth(&pvc("25600Mi"), &[], wanted, None),
+            Growth::Unchanged
+        );
+        let Growth::CannotShrink(problem) = growth(&pvc("32Gi"), &[], wanted, None) else {
             panic!()
         };
         assert!(problem.remedy().contains("32Gi"), "{}", problem.remedy());
+
+        let mixed = [pvc("25Gi"), pvc("32Gi")];
+        assert_eq!(growth(&mixed[1], &mixed, wanted, None), Growth::Unchanged);
     }
 
     #[test]

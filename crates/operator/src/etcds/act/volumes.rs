@@ -30,7 +30,7 @@ pub(crate) async fn expand_volumes(
     let Ok(pods) = &view.spec().pods else {
         return Ok(Vec::new());
     };
-    if cache.are_in_sync || !view.spec().has_pods() {
+    if cache.are_in_sync || !view.spec().has_pods() || view.stateful_set().is_none() {
         return Ok(Vec::new());
     }
 
@@ -43,21 +43,15 @@ pub(crate) async fn expand_volumes(
     let namespace = &view.key.namespace;
     let kind = ApiResource::erase::<PersistentVolumeClaim>(&());
     let (mut complete, mut problems) = (true, Vec::new());
-    for ordinal in 0..view.spec().replicas {
-        let name = view.observed.objects.pvc_of(&view.spec().pod(ordinal));
-        let Some(name) = name else {
-            return Ok(Vec::new());
-        };
-        // The watch reports when a missing PVC is created.
-        let Some(pvc) = apis.pvc(namespace, &name).await? else {
-            continue;
-        };
+    let pvcs = member_pvcs(apis, view).await?;
+    for pvc in &pvcs {
+        let name = pvc.name_any();
         let uid = pvc.uid().unwrap_or_default();
         if cache.unexpandable.contains(&uid) {
             continue;
         }
 
-        let problem = match growth(&pvc, wanted, view.observed.objects.capacity()) {
+        let problem = match growth(pvc, &pvcs, wanted, view.observed.objects.capacity()) {
             Growth::Unchanged => continue,
             Growth::AwaitsBinding => {
                 complete = false;
@@ -95,6 +89,20 @@ pub(crate) async fn expand_volumes(
     }
     cache.are_in_sync = complete;
     Ok(problems)
+}
+
+/// Returns the PVCs that exist. The watch reports when a missing PVC is created.
+async fn member_pvcs(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+) -> Result<Vec<PersistentVolumeClaim>, ApiError> {
+    let mut pvcs = Vec::new();
+    for ordinal in 0..view.spec().replicas {
+        if let Some(name) = view.observed.objects.pvc_of(&view.spec().pod(ordinal)) {
+            pvcs.extend(apis.pvc(&view.key.namespace, &name).await?);
+        }
+    }
+    Ok(pvcs)
 }
 
 /// Deletes the unused PVCs that keep the pods of a scale-out pending. Returns the remedy if the user has to do that.

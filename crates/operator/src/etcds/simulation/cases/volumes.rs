@@ -71,6 +71,26 @@ fn a_pvc_that_another_tool_has_enlarged_is_no_error() {
 }
 
 #[test]
+fn returning_to_the_size_of_the_kept_pvcs_causes_no_error_once_a_pvc_is_replaced() {
+    case(true, async |it| {
+        it.perform(Action::GardenerRole);
+        it.recreate(|spec| spec["storageCapacity"] = json!("32Gi"))
+            .await;
+        it.wait(30).await;
+        it.edit(0, |etcd| etcd["spec"]["storageCapacity"] = json!("16Gi"));
+        it.wait(10).await;
+
+        // The new PVC gets the size in the immutable template.
+        it.delete(PVCS, "a-a-1".to_owned());
+        it.perform(Action::DeletePod(0, 1));
+        it.wait(30).await;
+
+        assert_eq!(it.pvc_sizes(), ["16Gi", "32Gi", "16Gi"]);
+        assert_eq!(it.get("etcds", "a")["status"]["lastErrors"], Value::Null);
+    });
+}
+
+#[test]
 fn a_kept_pvc_that_cannot_be_expanded_is_reported_once_and_fails_no_reconcile() {
     case(true, async |it| {
         it.perform(Action::GardenerRole);
