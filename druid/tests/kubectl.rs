@@ -1006,6 +1006,36 @@ async fn doctor_exit_code_reflects_findings() {
 }
 
 #[tokio::test]
+async fn doctor_compares_the_pvcs_with_the_spec_and_the_quota_and_its_remedies_end_the_problems() {
+    let cluster = Cluster::shared();
+    let client = client(&cluster).await;
+    define(&client).await;
+    cluster.kubectl(&["create", "namespace", "volumes"]);
+    let mut etcd = etcd("main");
+    etcd["spec"]["storageCapacity"] = json!("28Gi");
+    etcd["spec"]["etcd"]["quota"] = json!("8Gi");
+    create(&client, "volumes", &etcd).await;
+    pvcs_of(&cluster, "volumes", "5Gi");
+
+    let finding = |code: &str| {
+        let mut doctor = druid(&cluster, "volumes", &["doctor", "main", "-o", "json"]);
+        let report: Value = serde_json::from_slice(&doctor.output().unwrap().stdout).unwrap();
+        let mut findings = report["findings"].as_array().unwrap().iter();
+        findings.find(|finding| finding["code"] == code).cloned()
+    };
+
+    for code in ["VolumeNotExpanded", "QuotaAboveVolume"] {
+        let reported = finding(code).expect(code);
+        assert_eq!(reported["severity"], "warning");
+
+        let patch =
+            test_support::docs::arguments(reported["remedy"][1]["command"].as_str().unwrap());
+        cluster.kubectl(&patch.iter().map(String::as_str).collect::<Vec<_>>());
+        assert_eq!(finding(code), None);
+    }
+}
+
+#[tokio::test]
 async fn doctor_finds_the_lease_of_a_stopped_operator_in_another_namespace() {
     // The Lease would affect every test of a shared API server.
     let cluster = Cluster::start();

@@ -84,6 +84,7 @@ impl Cluster {
         let etcd = &subject.etcd;
         let (
             pods,
+            pvcs,
             leases,
             election_leases,
             tasks,
@@ -95,6 +96,7 @@ impl Cluster {
             catalog,
         ) = tokio::join!(
             self.pods(&etcd.name),
+            self.pvcs(),
             self.leases(&etcd.name),
             self.election_leases(operator_lease),
             self.found_tasks(Some(&self.namespace)),
@@ -118,6 +120,9 @@ impl Cluster {
         if is_forbidden(&has_several_nodes) {
             forbidden.push(OptionalCheck::Nodes);
         }
+        if is_forbidden(&pvcs) {
+            forbidden.push(OptionalCheck::Pvcs);
+        }
 
         let inputs = DoctorInputs {
             missing_name: self.missing_sidecar_name(etcd).await,
@@ -125,6 +130,7 @@ impl Cluster {
             state_error: subject.state_error.clone(),
             unreadable_tasks,
             pods,
+            pvcs: lookup(pvcs),
             leases,
             election_leases: lookup(election_leases),
             certificates,

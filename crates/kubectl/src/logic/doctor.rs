@@ -25,6 +25,7 @@ mod secrets;
 mod store_access;
 mod tasks;
 mod upgrade;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +40,7 @@ use druid_upgrade::etcd::version::KnownIssue;
 use druid_upgrade::problem::Severity;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Event, Pod};
+use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
 use serde::Serialize;
 
 pub use self::backups::{Backups, Covered};
@@ -63,6 +64,8 @@ pub struct DoctorInputs {
     pub state_error: Option<String>,
     /// `Missing` is treated as an empty list, here and in the other lookups.
     pub pods: Lookup<Vec<Pod>>,
+    /// All PVCs in the namespace.
+    pub pvcs: Lookup<Vec<PersistentVolumeClaim>>,
     /// The member Leases and the snapshot Leases.
     pub leases: Lookup<Vec<Lease>>,
     /// The leader election Leases that may belong to the Etcd's operator.
@@ -94,11 +97,21 @@ pub struct DoctorInputs {
     pub forbidden: Vec<OptionalCheck>,
 }
 
-/// A check that reads objects outside the Etcd's namespace, which the role `edit` does not allow.
+/// A check that needs a permission which a role for diagnosis may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OptionalCheck {
     Operator,
     Nodes,
+    Pvcs,
+}
+
+impl OptionalCheck {
+    fn why_skipped(self) -> &'static str {
+        match self {
+            Self::Operator | Self::Nodes => "this needs permissions outside the namespace",
+            Self::Pvcs => "this needs the permission to list PVCs",
+        }
+    }
 }
 
 impl DoctorInputs {

@@ -5,6 +5,7 @@ mod availability;
 mod corruption;
 mod network;
 mod overview;
+mod volumes;
 
 use std::collections::BTreeMap;
 
@@ -196,6 +197,7 @@ fn healthy() -> DoctorInputs {
     DoctorInputs {
         etcd: EtcdObject::from(etcd()),
         pods: found(json!([pod(0), pod(1), pod(2)])),
+        pvcs: Lookup::Missing,
         leases: found(leases([3, 5, 8], 41)),
         certificates: vec![
             certificate("main-ca", "ca.crt", ago(-31_536_000)),

@@ -58,7 +58,8 @@ impl Database {
     }
 
     fn is_near_quota(&self) -> bool {
-        self.quota_percent().is_some_and(|it| it > FULL_PERCENT)
+        self.quota
+            .is_some_and(|quota| quota > 0 && is_near_quota(self.size, quota))
     }
 
     fn is_fragmented(&self) -> bool {
@@ -68,6 +69,10 @@ impl Database {
     fn is_large(&self) -> bool {
         self.quota_percent().is_none_or(|it| it > LARGE_PERCENT)
     }
+}
+
+pub(super) fn is_near_quota(size: u64, quota: u64) -> bool {
+    percent(size, quota) > FULL_PERCENT
 }
 
 fn percent(part: u64, whole: u64) -> u64 {

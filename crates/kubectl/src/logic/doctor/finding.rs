@@ -16,6 +16,7 @@ use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::quorum::quorum;
 use druid_upgrade::etcd::version::{KnownBad, Version};
 use druid_upgrade::problem::Severity;
+use druid_util::quantity::Quantity;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
@@ -40,6 +41,8 @@ pub enum EvidenceSource {
     Images,
     #[error("the pods and the member Leases")]
     PodsAndLeases,
+    #[error("the PVCs of the members")]
+    Pvcs,
     #[error("the snapshot Leases")]
     SnapshotLeases,
     #[error("the report of the leader's sidecar in its Lease")]
@@ -229,6 +232,27 @@ pub enum Finding {
     /// A volume is too small for a restore of the current database.
     #[error("{0}")]
     VolumeTooSmall(String),
+    /// A PVC is smaller than `spec.storageCapacity`, and its expansion was rejected or has not been requested yet.
+    #[error("spec.storageCapacity is {wanted}, but PVC {}", pvcs.join(", "))]
+    VolumeNotExpanded {
+        /// Each PVC with its size.
+        pvcs: Vec<String>,
+        wanted: Quantity,
+        smallest_request: Quantity,
+    },
+    /// Kubernetes has accepted the expansion of a PVC, but has not finished it. This is a note.
+    #[error("the expansion to {wanted} has not finished: PVC {}", pvcs.join(", "))]
+    VolumeExpanding { pvcs: Vec<String>, wanted: Quantity },
+    /// The quota is not below the size of the smallest volume, which therefore fills up before etcd raises NOSPACE.
+    #[error(
+        "spec.etcd.quota is {quota}, but the smallest volume has {volume}: it fills up before etcd raises NOSPACE"
+    )]
+    QuotaAboveVolume {
+        quota: Quantity,
+        volume: Quantity,
+        /// `None` if the database is too large for a quota that fits the volume.
+        fitting_quota: Option<Quantity>,
+    },
     /// A member is not serving.
     #[error(
         "member {name} is not serving: {}; {}",
@@ -540,6 +564,9 @@ impl Finding {
             Self::BackupHistoryConflict(_) => "BackupHistoryConflict",
             Self::SecondaryBackupFailing(_) => "SecondaryBackupFailing",
             Self::VolumeTooSmall(_) => "VolumeTooSmall",
+            Self::VolumeNotExpanded { .. } => "VolumeNotExpanded",
+            Self::VolumeExpanding { .. } => "VolumeExpanding",
+            Self::QuotaAboveVolume { .. } => "QuotaAboveVolume",
             Self::MemberDown { .. } => "MemberDown",
             Self::MemberNotStarted(_) => "MemberNotStarted",
             Self::JoinBlocked { .. } => "JoinBlocked",
@@ -658,6 +685,8 @@ impl Finding {
             | Self::BackupHistoryConflict(_)
             | Self::SecondaryBackupFailing(_)
             | Self::VolumeTooSmall(_)
+            | Self::VolumeNotExpanded { .. }
+            | Self::QuotaAboveVolume { .. }
             | Self::FieldsPruned(_)
             | Self::CertificateName { .. }
             | Self::SecretTerminating { .. }
@@ -695,6 +724,7 @@ impl Finding {
             }
             | Self::OperationInProgress { .. }
             | Self::LinkSettling(_)
+            | Self::VolumeExpanding { .. }
             | Self::CrdPrunesFields(_)
             | Self::ClusterShared(_)
             | Self::Deleting

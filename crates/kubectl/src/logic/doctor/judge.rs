@@ -32,7 +32,7 @@ use super::remedy::Target;
 use super::tasks::MAX_UNPROCESSED_AGE;
 use super::{
     CheckResult, Diagnosis, DoctorInputs, Gap, OptionalCheck, OverallHealth, Report, data_loss,
-    databases, election, events, network, orders, store_access, tasks, upgrade,
+    databases, election, events, network, orders, store_access, tasks, upgrade, volumes,
 };
 use crate::logic::Progress;
 use crate::logic::etcd_object::is_suspended;
@@ -230,6 +230,7 @@ impl Judge {
         {
             self.found.extend(databases::finding(databases));
         }
+        self.check_volumes(subject);
         self.found
             .extend(report.upgrade.iter().flat_map(upgrade::findings));
         if let Lookup::Found((secret, host)) = observed.missing_name.clone() {
@@ -259,8 +260,7 @@ impl Judge {
     ) {
         match result {
             Err(gap) if observed.forbidden.contains(&check) => {
-                let why = "this needs permissions outside the namespace";
-                self.skipped.push(Gap::new(&gap.what, why));
+                self.skipped.push(Gap::new(&gap.what, check.why_skipped()));
             }
             result => self.record(result),
         }
@@ -324,6 +324,21 @@ impl Judge {
             if !has_certificate || secret.is_terminating == Lookup::Found(true) {
                 self.record(secret.check());
             }
+        }
+    }
+
+    fn check_volumes(&mut self, subject: &Subject<'_>) {
+        let observed = subject.observed;
+        if let Lookup::Unknown(why) = &observed.pvcs {
+            let gap = Gap::new("the sizes of the PVCs", why);
+            self.record_optional(OptionalCheck::Pvcs, Err(gap), observed);
+        }
+
+        // Without the PVCs, the quota is still compared with the size in the spec.
+        let pvcs = readable(&observed.pvcs).unwrap_or_default();
+        if let Ok(spec) = Spec::parse(subject.in_effect) {
+            self.found
+                .extend(volumes::findings(&spec, pvcs, &subject.report.databases));
         }
     }
 
@@ -696,6 +711,7 @@ impl Judge {
             live,
             // The checks of these inputs record their own gaps.
             etcd: _,
+            pvcs: _,
             election_leases: _,
             certificates: _,
             tasks: _,

@@ -13,7 +13,9 @@ use druid_upgrade::etcd::member::MemberId;
 use druid_upgrade::problem::Diagnostic as _;
 use druid_upgrade::refusal::Refusal;
 use druid_util::duration::GoDuration;
+use druid_util::quantity::Quantity;
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::finding::{AbsentPod, BackupFault, Finding, OrderingTask, Repair};
 
@@ -82,6 +84,8 @@ const MOVE_REMEDY: &str = "finish or roll back the move, as in docs/guides/move.
     are rejected, and only the Etcd that has the leader takes snapshots";
 const MOVE_RECOVERY: &str = "docs/reference/recovery-task.md#recovering-during-a-move";
 
+const VOLUME_REPLACEMENT: &str = "docs/guides/etcd.md#changing-the-storageclass";
+
 const CORRUPTION_RUNBOOK: &str = "docs/runbooks/corrupt-member.md";
 
 /// Returns the same remedy as the upgrade preflight.
@@ -130,6 +134,17 @@ impl Target<'_> {
     fn edit(self, say: &str, field: &str) -> Act {
         let command = self.kubectl(&format!("edit etcd {}", self.name));
         run(&format!("{say} ({field})"), command)
+    }
+
+    fn patch_spec(self, say: &str, spec: &Value) -> Act {
+        let patch = json!({ "spec": spec });
+        run(
+            say,
+            self.kubectl(&format!(
+                "patch etcd {} --type merge -p '{patch}'",
+                self.name
+            )),
+        )
     }
 
     fn show(self, say: &str, field: &str) -> Act {
@@ -618,6 +633,33 @@ impl Target<'_> {
         )
     }
 
+    fn unexpanded_volumes(self, smallest_request: Quantity) -> Vec<Act> {
+        vec![
+            run(
+                "if the storage supports it, set allowVolumeExpansion in the StorageClass, and retry the expansion",
+                self.druid("reconciliation trigger", ""),
+            ),
+            self.patch_spec(
+                "or keep the present size",
+                &json!({ "storageCapacity": smallest_request.to_string() }),
+            ),
+        ]
+    }
+
+    fn quota_above_volume(self, fitting_quota: Option<Quantity>) -> Vec<Act> {
+        let say = format!(
+            "expand the volumes to 3.3 times the quota plus 1Gi; if they cannot expand, replace them as in {VOLUME_REPLACEMENT}"
+        );
+        let mut all = vec![self.edit(&say, "spec.storageCapacity")];
+        if let Some(quota) = fitting_quota {
+            all.push(self.patch_spec(
+                "or lower the quota; members restart one at a time",
+                &json!({ "etcd": { "quota": quota.to_string() } }),
+            ));
+        }
+        all
+    }
+
     fn usage(self) -> Act {
         let Self {
             namespace, name, ..
@@ -698,6 +740,9 @@ impl Finding {
             Self::BackupHistoryConflict(_) => vec![only(HISTORY_CONFLICT_REMEDY)],
             Self::SecondaryBackupFailing(_) => vec![of.edit("fix the cause; the sidecar retries the copy", "spec.backup.secondaryStore")],
             Self::VolumeTooSmall(_) => vec![of.edit("expand the volumes", "spec.storageCapacity")],
+            Self::VolumeNotExpanded { smallest_request, .. } => of.unexpanded_volumes(*smallest_request),
+            Self::VolumeExpanding { .. } => vec![run("if this lasts, read the conditions and the Events of the PVCs", of.kubectl("describe pvc"))],
+            Self::QuotaAboveVolume { fitting_quota, .. } => of.quota_above_volume(*fitting_quota),
             Self::MemberDown { pod, responds, is_replaceable, .. } => of.member_down(pod, *responds, *is_replaceable),
             Self::JoinBlocked { blocker, is_replaceable, .. } => of.member_down(blocker, false, *is_replaceable),
             Self::LocalStoreOnSeveralNodes(risk) | Self::StoreWithoutProvider(risk) => vec![of.edit(&risk.remedy(), "spec.backup.store")],

@@ -14,6 +14,7 @@ pub(crate) fn doctor_inputs(etcd: &Value) -> DoctorInputs {
     DoctorInputs {
         etcd: etcd.clone().into(),
         pods: Lookup::Unknown(String::new()),
+        pvcs: Lookup::Missing,
         leases: Lookup::Unknown(String::new()),
         certificates: Vec::new(),
         missing_name: Lookup::Missing,
