@@ -16,8 +16,7 @@ use super::restore::target::TargetArgs;
 use crate::restore::database::RestoreError;
 use crate::restore::keyspace::{Keyspace, RecordFilter};
 use crate::restore::progress::{Observer, Progress};
-use crate::restore::source::RestoreSource;
-use crate::restore::users::Users;
+use crate::restore::source::{RestoreSource, Users};
 
 /// Exit code for a key or an object that does not exist at the target.
 pub(super) const EXIT_NOT_FOUND: u8 = 3;

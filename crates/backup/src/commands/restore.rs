@@ -28,8 +28,7 @@ use super::output::{self, Format, RestoreProgress};
 use crate::meter::{Channel, Meter};
 use crate::restore::data_dir::restore;
 use crate::restore::progress::Observer;
-use crate::restore::source::RestoreSource;
-use crate::restore::users::Users;
+use crate::restore::source::{RestoreSource, Users};
 
 #[derive(Debug, Error)]
 enum Error {

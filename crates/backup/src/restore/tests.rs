@@ -50,9 +50,8 @@ use tokio::runtime::Runtime;
 use super::compact::{CompactError, Compacted, compact};
 use super::database::{self, Replayed, RestoreError};
 use super::progress::Unobserved;
-use super::source::RestoreSource;
+use super::source::{RestoreSource, Users};
 use super::survey;
-use super::users::Users;
 
 /// The rows of a bucket.
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;

@@ -15,20 +15,7 @@ use super::evidence::Unreadable;
 use super::progress::Observer;
 use super::read::ReadError;
 use super::replaced;
-use super::source::RestoreSource;
-
-/// Which users and roles a restore writes.
-#[derive(Clone, Copy, Debug)]
-pub enum Users<'a> {
-    /// The newest ones in the backup store, or in the data that the restore replaces.
-    Newest { replaced: Option<&'a DataDir> },
-    /// Those of the full snapshot that the restore starts from.
-    OfBase,
-    /// Like [`Self::OfBase`], but it is a loss if they disable the authentication of the [`Self::Newest`] users.
-    OfNamedBase { replaced: Option<&'a DataDir> },
-    /// None, and authentication is disabled.
-    Omitted,
-}
+use super::source::{RestoreSource, Users};
 
 /// The users and roles of a new database.
 #[derive(Clone, Debug, PartialEq, Eq)]

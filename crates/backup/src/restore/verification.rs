@@ -32,8 +32,7 @@ use tokio::runtime::Handle;
 
 use super::database::{self, Replayed, RestoreError};
 use super::progress::{BesideEtcd, ObservedFile, Observer, Progress};
-use super::source::RestoreSource;
-use super::users::Users;
+use super::source::{RestoreSource, Users};
 use crate::meter::{Channel, Meter};
 use hashes::{HashGroup, MemberHashes, outcome_of_failure};
 

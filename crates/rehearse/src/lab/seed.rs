@@ -7,8 +7,7 @@ use std::time::Instant;
 
 use druid_backup::restore::data_dir::{RestoreDirError, RestoreOptions, restore};
 use druid_backup::restore::database::{Replayed, RestoreError};
-use druid_backup::restore::source::RestoreSource;
-use druid_backup::restore::users::Users;
+use druid_backup::restore::source::{RestoreSource, Users};
 use druid_backup_core::listing::Listing;
 use druid_backup_core::point::Target;
 use druid_backup_core::restorable::{BaseChoice, Loss};

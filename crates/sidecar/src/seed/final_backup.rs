@@ -11,8 +11,8 @@ use std::io::{self, Write as _};
 
 use druid_backup::meter::Meter;
 use druid_backup::restore::read_back::ReadBackError;
+use druid_backup::restore::source::Users;
 use druid_backup::restore::upload::{self, LocalDatabase, UploadError};
-use druid_backup::restore::users::Users;
 use druid_backup::timelines::{author, write_record};
 use druid_backup_core::CopyError;
 use druid_backup_core::auth::AuthState;
