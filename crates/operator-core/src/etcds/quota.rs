@@ -1,22 +1,39 @@
-//! Refuses a quota below the size of the database, with which etcd would reject every write.
+//! Keeps the quota above the size of the database, because etcd would otherwise reject every write.
 //!
 //! The check precedes the sync, because any pod that restarts reads its quota from the ConfigMap.
 
 use druid_upgrade::etcd::cluster::ClusterState;
 use druid_util::quantity::format_bytes;
 
+use super::EffectiveSpec;
 use crate::render::{Spec, SpecError};
 
-/// Checks a spec that lowers the quota. An unknown size does not pass, or one failed observation would apply a refused quota.
-pub fn check_lowered_quota(spec: &Spec, cluster: &ClusterState) -> Option<SpecError> {
+/// Returns the spec to apply if `latest` has a lower quota than `applied`.
+pub fn check_lowered_quota(
+    latest: EffectiveSpec,
+    mut applied: EffectiveSpec,
+    cluster: &ClusterState,
+) -> EffectiveSpec {
     let sizes = cluster.answers().map(|(_, status)| status.db_size);
     let Some(largest) = sizes.max() else {
-        return Some(SpecError::DatabaseSizeUnknown);
+        return with_quota_of(latest, &applied).unwrap_or(applied);
     };
 
-    let quota = spec.config.quota.unsigned_abs();
-    (largest >= quota).then(|| SpecError::QuotaBelowDatabase {
+    let quota = latest.spec.config.quota.unsigned_abs();
+    if largest < quota {
+        return latest;
+    }
+    applied.problems.push(SpecError::QuotaBelowDatabase {
         quota: format_bytes(quota),
         size: format_bytes(largest),
-    })
+    });
+    applied
+}
+
+/// Postpones only the quota while no member reports its size. The rest of the spec may be what resumes or repairs the members.
+fn with_quota_of(mut latest: EffectiveSpec, applied: &EffectiveSpec) -> Option<EffectiveSpec> {
+    let quota = &applied.etcd.spec.etcd.quota;
+    latest.etcd.spec.etcd.quota.clone_from(quota);
+    latest.spec = Spec::parse(&latest.etcd).ok()?;
+    Some(latest)
 }

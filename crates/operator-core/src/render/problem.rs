@@ -190,9 +190,6 @@ pub enum SpecError {
         "spec.etcd.quota is {quota}, but the database has {size}, so etcd would reject all writes"
     )]
     QuotaBelowDatabase { quota: String, size: String },
-    /// The quota was lowered while the Etcd was hibernated or down.
-    #[error("spec.etcd.quota was lowered, but no member reports the size of its database")]
-    DatabaseSizeUnknown,
     /// A clone was created again with another source or target, and would start with the data of the earlier clone.
     #[error(
         "spec.bootstrap differs from the one that created the existing PVCs or backups of this Etcd (recorded in ConfigMap \
@@ -329,8 +326,7 @@ impl SpecError {
             | Self::ElectionTimeout { .. } => "spec.etcd.config",
             Self::DnsName { .. } => "spec.tls.dnsNames",
             Self::AuthRemoved => "spec.auth",
-            Self::QuotaBelowDatabase { .. } | Self::DatabaseSizeUnknown => "spec.etcd.quota",
-            Self::CloneTargetChanged { .. } => "spec.bootstrap",
+            Self::QuotaBelowDatabase { .. } => "spec.etcd.quota",
             Self::ManagedTlsRemoved
             | Self::PeerCaReplaced
             | Self::ManagedCaLost { .. }
@@ -338,7 +334,7 @@ impl SpecError {
             Self::SameStore => "spec.backup.store.prefix",
             Self::SameSecondaryStore => "spec.backup.secondaryStore.prefix",
             Self::Recipient { .. } => "spec.backup.encryption.recipients",
-            Self::BootstrapUnfinished => "spec.bootstrap",
+            Self::BootstrapUnfinished | Self::CloneTargetChanged { .. } => "spec.bootstrap",
             Self::FewerThanMembers { .. } => "spec.replicas",
             Self::VolumeCheckFailed { .. }
             | Self::DataVersionUnknown
@@ -393,7 +389,6 @@ impl Diagnostic for SpecError {
             Self::ManagedTlsRemoved => "ManagedTlsRemoved",
             Self::AuthRemoved => "AuthRemoved",
             Self::QuotaBelowDatabase { .. } => "QuotaBelowDatabase",
-            Self::DatabaseSizeUnknown => "DatabaseSizeUnknown",
             Self::CloneTargetChanged { .. } => "CloneTargetChanged",
             Self::PeerCaReplaced => "PeerCaReplaced",
             Self::ManagedCaLost { .. } => "ManagedCaLost",
@@ -470,7 +465,6 @@ impl Diagnostic for SpecError {
             Self::DnsName { .. } => "use a name such as etcd.example.org, without a scheme or port".to_owned(),
             Self::AuthRemoved => "set it again; to remove it, first set spec.auth.enabled to false, and wait for the condition AuthenticationReady".to_owned(),
             Self::QuotaBelowDatabase { .. } => "set a higher quota, or delete keys and run `kubectl druid compact NAME --defrag`".to_owned(),
-            Self::DatabaseSizeUnknown => "set the previous quota again, and lower it while the members run".to_owned(),
             Self::CloneTargetChanged { .. } => "to keep that data, remove spec.bootstrap; to clone again, delete the PVCs and set an unused spec.backup.store.prefix".to_owned(),
             Self::ManagedTlsRemoved => "set it to true, or to false to disable it; both need druid's CRDs".to_owned(),
             Self::PeerCaReplaced => "revert the change, and first disable peer TLS or hibernate the Etcd".to_owned(),

@@ -493,7 +493,7 @@ impl Simulation {
             }
             Action::Edit(of) => self.edit(of, |it| {
                 let other = it["spec"]["etcd"]["quota"] == "8Gi";
-                it["spec"]["etcd"]["quota"] = json!(if other { "7Gi" } else { "8Gi" });
+                it["spec"]["etcd"]["quota"] = json!(if other { "9Gi" } else { "8Gi" });
             }),
             Action::EditWrong(of) => self.edit(of, |it| it["spec"]["etcd"]["quota"] = json!("-1")),
             Action::Tls(of) => self.toggle_tls(of),

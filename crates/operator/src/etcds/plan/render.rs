@@ -42,11 +42,12 @@ pub(crate) fn render_fingerprint(view: &EtcdView<'_>, version: Version, budget: 
         (&it.uid, it.generation, &it.labels, &it.annotations).hash(&mut hasher);
         it.owner_references.as_ref().map(Vec::len).hash(&mut hasher);
     }
-    // The generation is not enough: the effective spec can be the previous one, or include members that are
-    // leaving.
+    // The generation is not enough: the effective spec can be the previous one, include members that are
+    // leaving, or postpone a lower quota.
     (
         view.desired.newest,
         view.spec().replicas,
+        view.spec().config.quota,
         view.spec().source.dropped.len(),
         view.spec().bootstrap.is_some(),
     )

@@ -354,6 +354,7 @@ fn prune(etcd: &mut Value) {
     for (parent, field) in [
         ("spec", "upgrade"),
         ("spec", "bootstrap"),
+        ("spec", "tls"),
         ("spec", "imagePullSecrets"),
         ("status", "bootstrap"),
         ("status", "upgrade"),

@@ -1,4 +1,4 @@
-//! Keeps the last applied spec if [`druid_operator_core::etcds::quota`] refuses the latest.
+//! Queries the members for the decision of [`druid_operator_core::etcds::quota`].
 
 use druid_operator_core::etcds::EffectiveSpec;
 use druid_operator_core::etcds::quota::check_lowered_quota;
@@ -19,7 +19,7 @@ pub(crate) async fn without_refused_quota(
 ) -> Result<Box<EffectiveSpec>, ApiError> {
     // The operator does not query externally managed members.
     let applied = latest.before_lowered_quota().map(Box::new);
-    let Some(mut applied) = applied.filter(|applied| applied.spec.has_pods()) else {
+    let Some(applied) = applied.filter(|applied| applied.spec.has_pods()) else {
         return Ok(latest);
     };
 
@@ -27,9 +27,6 @@ pub(crate) async fn without_refused_quota(
     let mut observer = Observer::start(context, key, &applied.spec, objects, cache).await;
     observer.fall_back_to_relay(&applied.spec).await?;
 
-    let Some(problem) = check_lowered_quota(&latest.spec, &observer.latest().survey.etcd) else {
-        return Ok(latest);
-    };
-    applied.problems.push(problem);
-    Ok(applied)
+    let cluster = &observer.latest().survey.etcd;
+    Ok(Box::new(check_lowered_quota(*latest, *applied, cluster)))
 }

@@ -273,7 +273,7 @@ fn an_update_before_the_members_start_does_not_hide_a_mislabeled_image() {
             it.create_mislabeled(declared, running);
             it.wait(5).await;
 
-            it.edit_new_etcd(|spec| spec["etcd"]["quota"] = json!("3Gi"));
+            it.edit_new_etcd(|spec| spec["etcd"]["quota"] = json!("12Gi"));
             it.wait(5).await;
             assert!(it.versions("c").is_empty());
             let upgrade = it.get("etcds", "c")["status"]["upgrade"].take();
@@ -313,7 +313,7 @@ fn a_mislabeled_image_is_found_through_the_relay_before_an_update_continues() {
             it.create_mislabeled(declared, running);
             it.wait(20).await;
 
-            it.edit_new_etcd(|spec| spec["etcd"]["quota"] = json!("3Gi"));
+            it.edit_new_etcd(|spec| spec["etcd"]["quota"] = json!("12Gi"));
             it.wait(30).await;
 
             it.assert_reported_and_correctable(running, corrected).await;

@@ -41,14 +41,20 @@ fn quota_below_the_database_is_refused_on_both_routes() {
 }
 
 #[test]
-fn quota_is_not_lowered_while_the_size_is_unknown() {
-    case(true, async |it| {
-        it.replicas(0, 0);
-        it.wait(30).await;
+fn lower_quota_waits_until_a_resumed_member_reports_its_size() {
+    for (quota, bytes, is_refused) in [("4Gi", 8 << 30, true), ("7680Mi", 7680 << 20, false)] {
+        case(true, async |it| {
+            it.perform_image_action(FillDatabases);
+            it.replicas(0, 0);
+            it.wait(30).await;
+            it.set_quota(quota).await;
+            assert!(it.has_configured_quota(8 << 30));
 
-        it.set_quota("4Gi").await;
-        let errors = it.errors("a");
-        assert!(errors.contains("no member reports the size"), "{errors}");
-        assert!(it.has_configured_quota(8 << 30));
-    });
+            it.replicas(0, 3);
+            it.wait(90).await;
+            assert_eq!(it.versions("a").len(), 3);
+            assert!(it.has_configured_quota(bytes));
+            assert_eq!(it.errors("a").contains("the database has 7"), is_refused);
+        });
+    }
 }
