@@ -19,6 +19,7 @@ pub(super) struct Availability<'a> {
     pub(super) status: &'a EtcdStatus,
     pub(super) assessed: &'a Assessed,
     pub(super) report: &'a Report,
+    pub(super) diverged_pods: &'a [&'a str],
     pub(super) now: Timestamp,
 }
 
@@ -202,6 +203,13 @@ impl Availability<'_> {
 
         // No member serves during an election. The gap in the quorum reports that.
         if self.service() == Service::Electing && member.responds {
+            return None;
+        }
+
+        // `DataDiverged` has the cause and the remedy, unless the member also fails.
+        let has_failed =
+            member.reason.is_lease_expired() || self.assessed.problem(&member.pod).is_some();
+        if !has_failed && self.diverged_pods.contains(&member.pod.as_str()) {
             return None;
         }
 

@@ -66,8 +66,6 @@ impl CorruptionInputs<'_> {
             (false, _) if self.report.backups.is_none() => Repair::Export,
             (false, false) => Repair::Restore {
                 timeline: current_timeline(leases),
-                // The restore also continues if no intact member catches up, and a member that is ready now can still fail.
-                needs_write_stop: members > 1,
             },
             (false, true) => Repair::Unknown,
         }

@@ -825,8 +825,6 @@ pub enum Repair {
     Restore {
         /// Unknown while no sidecar takes snapshots.
         timeline: Option<TimelineId>,
-        /// Whether the task may be unable to back up the writes that it admits until etcd stops.
-        needs_write_stop: bool,
     },
     /// Too few members are intact, and there is no backup store.
     Export,

@@ -298,6 +298,7 @@ impl Judge {
             status,
             assessed,
             report,
+            diverged_pods: &diverged_pods(&reports, status),
             now,
         };
         self.found.extend(availability.findings());

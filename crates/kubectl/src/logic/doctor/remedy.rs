@@ -292,10 +292,7 @@ impl Target<'_> {
             Repair::ReplaceExternal => vec![only(
                 "restart no other member; remove the corrupt member, empty its data directory and add it again",
             )],
-            Repair::Restore {
-                timeline,
-                needs_write_stop,
-            } => self.restore_latest_state(*timeline, *needs_write_stop),
+            Repair::Restore { timeline } => self.restore_latest_state(*timeline),
             Repair::AwaitTask => {
                 vec![self.follow_tasks("a task is replacing the data; follow the task")]
             }
@@ -315,17 +312,8 @@ impl Target<'_> {
         all
     }
 
-    fn restore_latest_state(
-        self,
-        timeline: Option<TimelineId>,
-        needs_write_stop: bool,
-    ) -> Vec<Act> {
+    fn restore_latest_state(self, timeline: Option<TimelineId>) -> Vec<Act> {
         let mut all = Vec::new();
-        if needs_write_stop {
-            all.push(only(
-                "stop the clients' writes, or the restore can lose the last ones",
-            ));
-        }
         if timeline.is_none() {
             all.push(run("find the current timeline", self.druid("backups", "")));
         }

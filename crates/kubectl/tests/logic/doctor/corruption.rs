@@ -79,6 +79,22 @@ fn member_with_intact_peers_is_replaced_once() {
 }
 
 #[test]
+fn diverged_member_outside_the_service_has_only_one_remedy() {
+    let diverged = "Members whose data differs from the majority: main-0; replace it";
+    let mut unready = pod(0);
+    unready["status"]["conditions"] = json!([{ "type": "Ready", "status": "False" }]);
+    let seen = DoctorInputs {
+        pods: found(json!([unready, pod(1), pod(2)])),
+        ..inputs_with(
+            with_condition(etcd(), "MemberDataConsistent", diverged),
+            &[],
+        )
+    };
+
+    assert_eq!(codes(&diagnose(&seen, now())), ["DataDiverged"]);
+}
+
+#[test]
 fn single_member_is_restored_and_its_halted_upgrade_is_resumed() {
     assert_eq!(steps(&diagnose_with(single(), &[corruption()])), [RESTORE]);
 
@@ -91,7 +107,7 @@ fn single_member_is_restored_and_its_halted_upgrade_is_resumed() {
 }
 
 #[test]
-fn writes_stop_first_if_the_restore_could_lose_them() {
+fn corrupt_majority_is_restored_while_clients_write() {
     let with_intact_member = inputs_with(etcd(), &[corruption(), corruption()]);
     let all_corrupt = inputs_with(etcd(), &[corruption(), corruption(), corruption()]);
     let intact_member_down = DoctorInputs {
@@ -100,10 +116,7 @@ fn writes_stop_first_if_the_restore_could_lose_them() {
     };
     for seen in [with_intact_member, all_corrupt, intact_member_down] {
         let report = diagnose(&seen, now());
-
-        let steps = steps(&report);
-        assert!(steps[0].starts_with("stop the clients"), "{steps:?}");
-        assert_eq!(steps[1..], [RESTORE]);
+        assert_eq!(steps(&report), [RESTORE]);
     }
 }
 
