@@ -87,12 +87,11 @@ monitoring:
 
 # The operator's configuration file (etcd-druid's OperatorConfiguration), without apiVersion and kind. Changing it
 # restarts the operator.
-# controllers.etcd.secureDefaults is true unless you set it: a new Etcd gets managed TLS, and never starts empty by itself.
-# Three more settings have secure defaults in a new installation.
-# An installation that predates them keeps its behavior:
-# - localStores.hostPaths, the node directories that Local stores may use: /etc/gardener/local-backupbuckets (was: any)
-# - localStores.isolateNamespaces, which reserves each of those stores for one namespace: true (was: false)
-# - sidecars.requireClientCertificate: true (was: false)
+# Four settings have secure defaults unless you set them. `localStores: {}` and `sidecars: {}` omit those of a section:
+# - controllers.etcd.secureDefaults, with which a new Etcd gets managed TLS and never starts empty by itself: true
+# - localStores.hostPaths, the node directories that Local stores may use: /etc/gardener/local-backupbuckets
+# - localStores.isolateNamespaces, which reserves each of those stores for one namespace: true
+# - sidecars.requireClientCertificate: true
 operatorConfig:
   clientConnection:
     qps: -1  # no client-side rate limit; relies on API Priority and Fairness

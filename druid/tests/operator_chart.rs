@@ -166,7 +166,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
     );
     assert_eq!(generation(), before);
 
-    // The secure defaults are not applied to an installation that predates them.
+    // The secure defaults also reach an installation that predates them.
     let file = || config_file(&cluster);
     let safe = ["localStores", "sidecars"];
     remove_settings(&cluster, &file(), &safe);
@@ -175,7 +175,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
         &cluster,
         &example("guides/fleet.md", "UpgradeEtcdVersion", &CHART),
     );
-    assert!(!safe.iter().any(|it| file().contains(it)), "{}", file());
+    assert!(safe.iter().all(|it| file().contains(it)), "{}", file());
     let second = eventually("another leads", || {
         operator.leader().filter(|it| *it != first)
     });

@@ -42,21 +42,16 @@ app.kubernetes.io/name: druid
 {{- $_ := set $controllers "etcd" $etcd -}}
 {{- $_ := set $config "controllers" $controllers -}}
 {{- end -}}
-{{- /*
-These secure defaults are not applied to an existing installation that lacks them, or to a section that is set to `{}`.
-*/ -}}
+{{- /* These secure defaults are not applied to a section that is set to `{}`. */ -}}
 {{- $defaults := dict
   "localStores" (dict "hostPaths" (list "/etc/gardener/local-backupbuckets") "isolateNamespaces" true)
   "sidecars" (dict "requireClientCertificate" true)
 -}}
-{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace "druid-config" -}}
-{{- $previous := dig "data" "config.yaml" "" $installed | fromYaml -}}
 {{- range $name, $fields := $defaults -}}
 {{- $section := get $config $name | default dict -}}
 {{- $optsOut := and (hasKey $config $name) (not $section) -}}
 {{- range $field, $value := $fields -}}
-{{- $applies := or (not $installed) (hasKey (get $previous $name | default dict) $field) -}}
-{{- if and $applies (not $optsOut) (not (hasKey $section $field)) -}}
+{{- if and (not $optsOut) (not (hasKey $section $field)) -}}
 {{- $_ := set $section $field $value -}}
 {{- $_ := set $config $name $section -}}
 {{- end -}}

@@ -148,7 +148,7 @@ fn other_images_are_replaced_only_on_request() {
 }
 
 #[test]
-fn host_paths_are_isolated_only_in_a_new_installation() {
+fn host_paths_are_isolated_also_in_an_earlier_installation() {
     let setup = Setup::new();
     let local_stores = || {
         let map = setup.cluster.get(NAMESPACE, "configmap", "druid-config");
@@ -171,7 +171,7 @@ fn host_paths_are_isolated_only_in_a_new_installation() {
         &patch,
     ]);
     setup.succeeds("upgrade", &format!("{RELEASE} --reset-then-reuse-values"));
-    assert_eq!(local_stores(), json!({ "hostPaths": ["/b"] }));
+    assert_eq!(local_stores()["isolateNamespaces"], true);
 }
 
 #[test]

@@ -103,7 +103,7 @@ fn network_policies_reach_all_namespaces_and_restart_no_member() {
     upgrade(&user, "--reset-then-reuse-values", &members);
     assert!(policies().contains("/main-members"));
     let config = user.run("kubectl -n druid-system get configmap druid-config -o yaml");
-    assert!(!config.contains("isolateNamespaces"), "{config}");
+    assert!(config.contains("isolateNamespaces"), "{config}");
 
     let disable = "--reset-then-reuse-values --set networkPolicy.enabled=false";
     upgrade(&user, disable, &members);
