@@ -19,6 +19,7 @@ data:
       etcd:
         backupVerificationSchedule: ""
         enableEtcdSpecAutoReconcile: true
+        secureDefaults: true
       etcdCopyBackupsTask:
         enabled: true
     featureGates: {}

@@ -33,7 +33,7 @@ spec:
         app.kubernetes.io/name: druid
       annotations:
         # The operator reads its configuration only at startup, so a change must replace the pod.
-        checksum/config: bde7e0e57f73eb7a1c5361c0d24bb36907d2befc8b9d2c0e3d6b7fa453bdbb55
+        checksum/config: 05965abd8db71211e07bd9537adb390ce97cde60787754d32764ab06d3c27efb
     spec:
       serviceAccountName: "druid"
       # Enough to stop the controllers, release the Lease and finish open requests.

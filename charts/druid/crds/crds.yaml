@@ -1891,7 +1891,8 @@ spec:
                     description: |-
                       Whether the operator provides mutual TLS for clients, peers and the sidecar. Applications mount the Secret
                       `NAME-client-tls`. Excludes `clientUrlTls`, `peerUrlTls` and `backup.tls`. To disable it, set it to false;
-                      removing the field is refused. Default: false.
+                      removing the field never disables it. Default: false, but with the operator setting `secureDefaults`, the operator
+                      sets it to true in a new Etcd that has no TLS setting.
                     type: boolean
                 type: object
               upgrade:

@@ -91,6 +91,7 @@ pub struct WebhookServer {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct EtcdController {
     pub workers: NonZeroU32,
     /// Whether spec changes are applied without the reconcile annotation.

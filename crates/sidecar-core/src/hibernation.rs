@@ -45,7 +45,7 @@ pub fn stateful_set_of(pod: &str) -> Option<&str> {
 pub enum Lookup {
     Found(Value),
     Missing,
-    /// The ServiceAccount is invalid, or lacks the permission.
+    /// The service account is invalid, or lacks the permission.
     Denied,
     Unknown,
 }
@@ -104,7 +104,7 @@ impl StopEvidence {
         self.own_pod.is_being_deleted() && self.other_pods.iter().all(Lookup::is_ending)
     }
 
-    /// The Role and the ServiceAccount are deleted with the Etcd. A Role that only omits pods still allows the Lease.
+    /// The Role and the service account are deleted with the Etcd. A Role that only omits pods still allows the Lease.
     fn is_role_deleted(&self) -> bool {
         self.own_pod == Lookup::Denied && self.member_lease == Lookup::Denied
     }

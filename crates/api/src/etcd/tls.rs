@@ -74,7 +74,8 @@ pub struct CaReference {
 pub struct ManagedTls {
     /// Whether the operator provides mutual TLS for clients, peers and the sidecar. Applications mount the Secret
     /// `NAME-client-tls`. Excludes `clientUrlTls`, `peerUrlTls` and `backup.tls`. To disable it, set it to false;
-    /// removing the field is refused. Default: false.
+    /// removing the field never disables it. Default: false, but with the operator setting `secureDefaults`, the operator
+    /// sets it to true in a new Etcd that has no TLS setting.
     pub managed: Option<bool>,
     /// Additional DNS names or IP addresses in the server certificate.
     #[schemars(length(max = 100))]

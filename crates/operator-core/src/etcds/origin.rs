@@ -199,7 +199,7 @@ mod tests {
         let stored = Origin::default().with_clone(&clone(5, "own", "a"));
         let origin = Origin::from_config_map(Some(&stored.to_config_map("main")));
 
-        for (what, etcd, inherits_volumes, is_refused) in [
+        for (what, etcd, inherits_volumes, is_refused) in vec![
             ("on the PVCs", clone(6, "unused", "a"), true, true),
             ("on the backups", clone(6, "own", "a"), false, true),
             ("on neither", clone(6, "unused", "a"), false, false),

@@ -145,6 +145,7 @@ fn without_quorum() -> Vec<TaskFailure> {
         RecoveryBlocker::NoDataReport(text("main-2")),
         RecoveryBlocker::TwoClusters(member("main-0"), member("main-2")),
         RecoveryBlocker::NoData,
+        RecoveryBlocker::DivergedSeed(member("main-1")),
         RecoveryBlocker::IncompleteBackup(druid_backup_core::restorable::DataLoss {
             id: "Full-00000000-00000120-1700000000".parse().unwrap(),
             description: text("the full snapshot is corrupt (revisions 81 to 88 are missing)"),

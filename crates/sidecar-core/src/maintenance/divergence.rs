@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn only_a_majority_of_equal_hashes_marks_a_member() {
-        let cases: [(&[&[u64]], &[u64], bool); 7] = [
+        type Members = &'static [u64];
+        let cases: [(&[Members], Members, bool); 7] = [
             (&[&[1], &[2, 3]], &[1, 2, 3], true),
             (&[&[1, 2], &[3, 4, 5]], &[1, 2, 3, 4, 5], true),
             (&[&[1, 2], &[3]], &[1, 2, 3], false),
