@@ -66,6 +66,9 @@ impl Shell {
             .env("KUBECONFIG", self.dir.path().join("config"))
             .env("KUBECACHEDIR", self.dir.path().join("cache"))
             .env("KUBERC", "off")
+            // The port-forward runs outside the node, and gets little CPU while two nodes are busy.
+            .env("ETCDCTL_DIAL_TIMEOUT", "1m")
+            .env("ETCDCTL_COMMAND_TIMEOUT", "1m")
             .current_dir(self.dir.path())
             .output()
             .unwrap();

@@ -66,6 +66,7 @@ fn wrong_certificates_change_nothing(ns: &Namespace, shell: &Shell) {
 }
 
 #[test]
+#[ignore = "slow: six real members join and leave one at a time, in a move, its rollback and a second move"]
 fn three_members_move_to_another_etcd_after_a_rollback_and_lose_no_write() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -68,7 +68,7 @@ fn an_etcd_is_recreated_on_the_version_of_its_volumes() {
     ns.kubectl(&["delete", "etcd", "main"]);
     // The pause withholds the rollback that this spec requests.
     spec["upgrade"] = json!({ "enabled": false, "paused": true });
-    let tls = spec.as_object_mut().unwrap().remove("tls");
+    spec["tls"]["managed"] = json!(false);
     ns.create("main", &spec);
     ns.until("main", "is refused", |it| {
         it["status"]["lastErrors"]
@@ -76,7 +76,7 @@ fn an_etcd_is_recreated_on_the_version_of_its_volumes() {
             .contains("peer URLs such as https")
             .then_some(())
     });
-    ns.patch("main", &json!({ "spec": { "tls": tls } }));
+    ns.patch("main", &json!({ "spec": { "tls": { "managed": true } } }));
     check_and_write(&ns, &shell, 2);
     let report = shell.output("! kubectl druid switch-back main");
     assert!(

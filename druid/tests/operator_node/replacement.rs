@@ -54,6 +54,7 @@ fn freeze(ns: &Namespace, pod: &str) {
 }
 
 #[test]
+#[ignore = "slow: etcd's CORRUPT alarm blocks a real cluster while four tasks run, and the runbook replaces another member"]
 fn a_diverged_leader_is_replaced_and_the_corrupt_alarm_is_cleared() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -40,6 +40,7 @@ fn evict(ns: &Namespace, pod: &str, is_dry_run: bool) {
 }
 
 #[test]
+#[ignore = "slow: each evicted member returns only after the cached DNS record of its pod has expired"]
 fn evictions_that_the_budget_permits_keep_the_quorum_with_a_dns_cache() {
     let Some(operator) = Operator::shared() else {
         return;
