@@ -23,7 +23,7 @@ mod prefetch;
 pub mod progress;
 pub mod read;
 pub mod read_back;
-pub mod replaced;
+mod replaced;
 mod replay;
 mod shrinking_file;
 pub mod source;

@@ -10,8 +10,8 @@ use druid_backup::restore::base::BaseDownload;
 use druid_backup::restore::database::{self, Replayed, RestoreError};
 use druid_backup::restore::progress::{BesideEtcd, Observer};
 use druid_backup::restore::read::ReadError;
-use druid_backup::restore::replaced;
 use druid_backup::restore::source::{RestoreSource, Users};
+use druid_backup::restore::users::users_in;
 use druid_backup::restore::verification::{ComparedMember, RestoreTest};
 use druid_backup_core::auth::users_warning;
 use druid_backup_core::listing::{Listing, Object};
@@ -287,7 +287,7 @@ impl Verifier {
 fn warning(replayed: &Replayed, replaced: &DataDir) -> Option<String> {
     let mut warnings = Vec::from_iter(replayed.base_warning());
     if let (Some(restored), Some(snapshot)) = (&replayed.users.names, &replayed.users.snapshot) {
-        let current = replaced::users(replaced).map(|users| users.tables.names);
+        let current = users_in(replaced).map(|users| users.tables.names);
         let taken_at = snapshot.name.created().time();
         warnings.extend(users_warning(current.as_ref(), restored, taken_at));
     }

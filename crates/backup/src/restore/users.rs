@@ -4,18 +4,23 @@ use druid_backup_core::auth::{AuthState, AuthTables, StoredUsers, UserNames};
 use druid_backup_core::database::member_ids;
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::Key;
+use druid_backup_core::origin::Origin;
 use druid_backup_core::restorable::{
-    BackedUpUsers, DataLoss, UserSelection, disabled_authentication, later_full_snapshots,
+    BackedUpUsers, DataLoss, FoundUsers, UserSelection, disabled_authentication,
+    later_full_snapshots,
 };
+use druid_common::files::read_at::FileAt;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd_format::Revision;
+use druid_etcd_format::scan::scan_summary;
 
 use super::base::{Base, BaseDownload};
 use super::evidence::Unreadable;
 use super::progress::Observer;
 use super::read::ReadError;
-use super::replaced;
 use super::source::{RestoreSource, Users};
+
+const MAX_READ_ATTEMPTS: usize = 3;
 
 /// The users and roles of a new database.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,7 +96,7 @@ fn select_newest(
     members: usize,
     progress: &dyn Observer,
 ) -> Result<(RestoredUsers, Option<AuthTables>), Unreadable> {
-    let replaced = replaced.and_then(replaced::users);
+    let replaced = replaced.and_then(users_in);
     let later = read_later_snapshots(source, base_key, progress)?;
     let (snapshot, users, tables) = match later.readable {
         Some((key, tables)) => {
@@ -179,4 +184,23 @@ fn is_permanent(error: &ReadError) -> bool {
         ReadError::Store(error) => error.affects_only_object(),
         ReadError::Spool(_) => false,
     }
+}
+
+/// Returns the users in a data directory, if they are readable. Safe while etcd runs.
+pub fn users_in(dir: &DataDir) -> Option<FoundUsers> {
+    // etcd can reuse a page while it is read, so two reads must agree.
+    (0..MAX_READ_ATTEMPTS).find_map(|_| {
+        let first = read_data_dir(dir)?;
+        (first.tables == read_data_dir(dir)?.tables).then_some(first)
+    })
+}
+
+fn read_data_dir(dir: &DataDir) -> Option<FoundUsers> {
+    let database = FileAt::open(&dir.database()).ok()?;
+    Some(FoundUsers {
+        tables: AuthTables::of_database(&database)?,
+        revision: scan_summary(&database).ok()?.database.revision,
+        members: member_ids(&database).ok()?,
+        is_restored: Origin::of_database(&database).ok()?.is_some(),
+    })
 }

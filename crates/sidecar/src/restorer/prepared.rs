@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use druid_backup::restore::fork::{self, BuiltData, Fork, ForkLimits};
 use druid_backup::restore::progress::{BesideEtcd, Observer, Progress};
-use druid_backup::restore::replaced;
 use druid_backup::restore::source::RestoreSource;
+use druid_backup::restore::users::users_in;
 use druid_backup_core::auth::AuthState;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::point::Target;
@@ -130,7 +130,7 @@ impl Restorer {
         let last = full_snapshots.max_by_key(|full| full.key.name.created());
         UserSources::Newest {
             last_full_snapshot: last.map(|full| full.key.to_string()),
-            replaced: replaced::users(&self.dir).map(|users| users.tables.state),
+            replaced: users_in(&self.dir).map(|users| users.tables.state),
         }
     }
 
