@@ -19,6 +19,7 @@ fn backed_up(namespace: &Namespace) -> (Pods, i64) {
     let mut pods = with_one_store(namespace, V3_5_27, 1);
     namespace.make(&LEASES);
     let member = &mut pods.members[0];
+    member.store = pods.dir.path().join("bkp/etcd-main/v2");
     member.start();
     member.await_ready();
     await_based(member);
@@ -56,11 +57,10 @@ fn start_after_consent(namespace: &Namespace, member: &mut Pod, annotation: &str
 fn store_behind_the_snapshot_leases_is_restored_only_if_that_loss_is_accepted() {
     let namespace = Namespace::new("store-behind");
     let (mut pods, last) = backed_up(&namespace);
-    let snapshots = pods.dir.path().join("bkp/etcd-main/v2");
     let member = &mut pods.members[0];
     lose_volume(member);
 
-    for entry in fs::read_dir(snapshots).unwrap().map(Result::unwrap) {
+    for entry in fs::read_dir(&member.store).unwrap().map(Result::unwrap) {
         if entry.file_name().to_string_lossy().starts_with("Incr-") {
             fs::remove_file(entry.path()).unwrap();
         }

@@ -199,14 +199,14 @@ mod tests {
         let stored = Origin::default().with_clone(&clone(5, "own", "a"));
         let origin = Origin::from_config_map(Some(&stored.to_config_map("main")));
 
-        for (what, etcd, inherits_volumes, is_refused) in vec![
-            ("on the PVCs", clone(6, "unused", "a"), true, true),
-            ("on the backups", clone(6, "own", "a"), false, true),
-            ("on neither", clone(6, "unused", "a"), false, false),
-            ("other credentials", clone(5, "own", "b"), true, false),
-            ("without spec.bootstrap", etcd(|_| {}), true, false),
+        for (what, etcd, inherits_volumes, is_refused) in [
+            ("on the PVCs", &clone(6, "unused", "a"), true, true),
+            ("on the backups", &clone(6, "own", "a"), false, true),
+            ("on neither", &clone(6, "unused", "a"), false, false),
+            ("other credentials", &clone(5, "own", "b"), true, false),
+            ("without spec.bootstrap", &etcd(|_| {}), true, false),
         ] {
-            let result = origin.for_new_etcd(&etcd, inherits_volumes);
+            let result = origin.for_new_etcd(etcd, inherits_volumes);
             assert_eq!(result.is_err(), is_refused, "{what}");
         }
 

@@ -371,9 +371,10 @@ fn fork_applies_the_wal_before_the_bump(name: &'static str, release: Release) {
 fn seed_serves_without_a_bump_only_if_that_is_accepted() {
     let mut it = Single::start("bump-refused", V3_5_27);
     let (last, present) = (put(it.member(), "a", "1"), everything(it.member()));
-    // A restore fails if it cannot remove the leftover of an earlier one, which must be a directory.
+    // A restore fails if it cannot remove the leftover of an earlier one, in which `prepared` must be a file.
     let data_dir = it.member().data_dir();
-    fs::write(data_dir.with_added_extension("part-0123456789abcdef"), "").unwrap();
+    let leftover = data_dir.with_added_extension("part-0123456789abcdef");
+    fs::create_dir_all(leftover.join("prepared")).unwrap();
 
     let fork = json!({"task": "t", "order": "Fork", "plan": {"seen": 500}});
     let report = it.execute(&fork, "failed").to_string();
