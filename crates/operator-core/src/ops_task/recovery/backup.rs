@@ -2,7 +2,7 @@
 
 use druid_api::TaskResult;
 use druid_backup_core::point::Point;
-use druid_backup_core::restorable::DataLoss;
+use druid_backup_core::restorable::{DataLoss, LossId};
 use druid_sidecar_core::recovery::test_restore::BackupDefect;
 use druid_upgrade::etcd::version::Minor;
 use jiff::Timestamp;
@@ -162,6 +162,21 @@ impl Backup {
         loss.as_deref()
     }
 
+    /// Returns the revision that the snapshot Leases report as backed up, if the store ends before it.
+    pub(super) fn missing_revision(&self) -> Option<i64> {
+        let LossId::Revision(reported) = self.loss()?.id else {
+            return None;
+        };
+        Some(reported.get())
+    }
+
+    /// Returns the revision to record for an operator that takes over, unless that operator must repeat the test restore to
+    /// learn what the store lacks.
+    pub(super) fn revision_to_record(&self) -> Option<i64> {
+        let is_complete = self.defect().is_none() && self.missing_revision().is_none();
+        self.revision().filter(|_| is_complete)
+    }
+
     pub(super) fn written(&self) -> Option<Timestamp> {
         let Self::Restorable { written, .. } = self else {
             return None;
@@ -209,10 +224,8 @@ impl Recovery {
             require_intact_backup(backups)?;
         }
 
-        let intact = backups
-            .into_iter()
-            .filter(|backup| backup.defect().is_none());
-        let revision = intact.filter_map(Backup::revision).max();
+        let revisions = backups.into_iter().filter_map(Backup::revision_to_record);
+        let revision = revisions.max();
         let recorded = inputs.cluster.result;
         if revision.is_none() || revision == recorded.backup_revision {
             return Ok(None);

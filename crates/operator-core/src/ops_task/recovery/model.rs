@@ -129,7 +129,7 @@ impl ModelState {
                 .collect(),
             cluster: Vec::new(),
             result: TaskResult {
-                backup_revision: backup.revision().filter(|_| backup.defect().is_none()),
+                backup_revision: backup.revision_to_record(),
                 ..TaskResult::default()
             },
             backup,

@@ -10,7 +10,7 @@
 mod survivors;
 mod unused;
 
-use druid_backup_core::restorable::{Loss, LossId};
+use druid_backup_core::restorable::Loss;
 use druid_backup_core::timeline::TimelineId;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::recovery::{Instruction, Lineage, MemberData, Order, SeedPlan};
@@ -224,8 +224,8 @@ fn require_complete_survivor(
 
     let backup = inputs.backup_of(inputs.cluster.joined.side_of(survivor.name));
     if let Some(loss) = backup.loss()
-        && let LossId::Revision(reported) = loss.id
-        && survivor.revision < reported.get()
+        && let Some(reported) = backup.missing_revision()
+        && survivor.revision < reported
         && !accepted.accepts(loss)
     {
         return Err(RecoveryBlocker::IncompleteBackup(loss.clone()));

@@ -271,6 +271,16 @@ fn recovery_ends_below_the_snapshot_leases_only_if_that_loss_is_accepted() {
         blocker(with_survivor(90), &wanted(false, false)),
         RecoveryBlocker::IncompleteBackup(loss.clone())
     );
+
+    let (mut model, refusing) = (with_survivor(90), wanted(false, false));
+    // This ends, because the same model has reached its blocker above.
+    while let Ok(step) = model.next(&refusing, true) {
+        model.act(&step);
+        model.obey();
+    }
+    let after_takeover = model.next(&refusing, false);
+    assert_eq!(after_takeover, Ok(RecoveryStep::VerifyBackup));
+
     for (revision, wanted) in [(95, wanted(false, false)), (90, accepting)] {
         let steps = with_survivor(revision).run(&wanted, 0);
         assert_eq!(seeds(&steps)[0].1, Order::Fork);
