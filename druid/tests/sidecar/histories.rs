@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use druid_backup_core::timeline::{REVISION_BUMP, Reason};
+use druid_sidecar_core::adoption::ADOPT_BACKUPS;
 use druid_sidecar_core::backup_report::{RESTORE, RestoreReport, STANDING};
 use druid_sidecar_core::corruption;
 use druid_sidecar_core::lease::{KEEP_VOLUMES, START};
@@ -179,6 +180,7 @@ fn two_writers_keep_and_restore_their_own_data() {
     back_up(&old.members);
     let (mut new, leases) = stored(1, Some(&bucket(&old)));
     new.members[0].namespace = "new".to_owned();
+    leases.annotate("a-0", ADOPT_BACKUPS, "ns/a");
     start(&mut new.members);
     for (pods, prefix, count) in [(&new, "own", 3), (&old, "foreign", 9)] {
         fill(&pods.members[0], prefix, count);
