@@ -1,5 +1,7 @@
 //! Installs the Helm chart on a real node, sets the feature gate and uninstalls, using the documented commands.
 
+mod released;
+
 use serde_json::{Value, json};
 use test_support::cluster::Cluster;
 use test_support::docs::{arguments, example};

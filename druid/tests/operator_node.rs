@@ -5,7 +5,7 @@ mod auth;
 mod clone;
 mod copies;
 mod divergence;
-mod docs;
+pub(crate) mod docs;
 mod edits;
 mod encryption;
 mod evictions;

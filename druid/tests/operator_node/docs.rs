@@ -40,7 +40,7 @@ impl Shell {
         shell
     }
 
-    fn install_etcdctl(&self) {
+    pub(crate) fn install_etcdctl(&self) {
         let etcdctl = tutorial::etcdctl_directory().join("etcdctl");
         symlink(etcdctl, self.dir.path().join("etcdctl")).unwrap();
     }
