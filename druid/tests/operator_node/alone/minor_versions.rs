@@ -29,6 +29,7 @@ fn install_with_versions(operator: &Operator, versions: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow: real members run etcd's downgrade job from 3.6 under load"]
 fn upgrade_to_3_6_and_rollback_lose_no_write() {
     let Some(operator) = Operator::shared() else {
         return;

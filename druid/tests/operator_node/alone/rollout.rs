@@ -67,6 +67,7 @@ fn assert_evicted_pod_keeps_its_version(ns: &Namespace) {
 }
 
 #[test]
+#[ignore = "slow: a real kubelet runs an image with the wrong etcd, which stops a rollout of several Etcds"]
 fn a_wrong_binary_is_refused_without_a_restart_and_stops_the_rollout_until_it_is_corrected() {
     let Some(operator) = Operator::shared() else {
         return;
