@@ -21,7 +21,7 @@ pub(super) async fn run(
     let members = Members::new(&args.endpoints, &args.reach)?;
     let (cluster, name) = cluster.for_etcd(&args.etcd.name);
     let etcd = cluster.restored_etcd(&name).await?;
-    let leases = cluster.leases(&name).await;
+    let (leases, pods) = tokio::join!(cluster.leases(&name), cluster.pods(&name));
     let sidecar = async {
         match etcd.applied() {
             Ok(applied) => cluster.store_report(&applied.spec, &leases).await,
@@ -37,6 +37,7 @@ pub(super) async fn run(
     let observed = RestorePlanInputs {
         etcd,
         leases,
+        pods,
         sidecar,
         check,
         live: asked.live,

@@ -15,7 +15,7 @@ pub const ADOPT_BACKUPS: &str = "druid.gardener.cloud/adopt-backups";
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "the store prefix has the backups of Etcd {owner}; to clone that Etcd, create this one with an unused \
+    "the store prefix has the backups of Etcd {owner}; to clone that Etcd, delete this one, and create it again with an unused \
      spec.backup.store.prefix and with spec.bootstrap; if it no longer runs, take over its prefix with {}",
     annotate_command(etcd, ADOPT_BACKUPS, owner)
 )]

@@ -18,6 +18,7 @@ use druid_sidecar_core::recovery::test_restore::{Capacity, RestoreSize, Tested};
 use druid_upgrade::etcd::cluster::{Answered, ClusterState};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Pod;
 use serde::Serialize;
 
 use crate::logic::EtcdObject;
@@ -31,6 +32,7 @@ pub use estimate::Estimate;
 pub struct RestorePlanInputs {
     pub etcd: EtcdObject,
     pub leases: Lookup<Vec<Lease>>,
+    pub pods: Lookup<Vec<Pod>>,
     pub sidecar: StoreReport,
     pub check: RestoreCheck,
     /// The responses of the members that could be queried.
@@ -171,7 +173,7 @@ pub fn plan(observed: &RestorePlanInputs, now: Timestamp) -> Plan {
     };
 
     let mut plan = empty_plan(&observed.etcd, now);
-    plan.store = etcd.and_then(store);
+    plan.store = outdated_store(&observed.pods, etcd).or_else(|| etcd.and_then(store));
     plan.present_revision = present(observed.live.as_ref());
     let Some(etcd) = etcd else {
         let why = observed.etcd.etcd.as_ref().err();
@@ -197,6 +199,36 @@ pub fn plan(observed: &RestorePlanInputs, now: Timestamp) -> Plan {
     plan.revisions_lost = lost(&plan.revision, &plan.present_revision);
     plan.commands = commands(etcd, plan.verdict);
     plan
+}
+
+/// Returns the store of a pod that a rolling update has not given the store in the spec yet.
+fn outdated_store(pods: &Lookup<Vec<Pod>>, etcd: Option<&Etcd>) -> Option<String> {
+    let Lookup::Found(pods) = pods else {
+        return None;
+    };
+    let specified = etcd.and_then(|etcd| etcd.spec.backup.store.as_ref());
+    let specified = specified.map(|it| (it.container.as_deref().unwrap_or_default(), &*it.prefix));
+
+    let mut containers = pods
+        .iter()
+        .flat_map(|pod| &pod.spec)
+        .flat_map(|spec| &spec.containers);
+    containers.find_map(|container| {
+        let flag = |name: &str| {
+            container
+                .args
+                .iter()
+                .flatten()
+                .find_map(|it| it.strip_prefix(name))
+        };
+        let provider = flag("--storage-provider=").filter(|it| !it.is_empty())?;
+        let prefix = flag("--store-prefix=")?;
+
+        let mut variables = container.env.iter().flatten();
+        let bucket = variables.find(|it| it.name == "STORAGE_CONTAINER")?;
+        let bucket = bucket.value.as_deref().unwrap_or_default();
+        (specified != Some((bucket, prefix))).then(|| format!("{provider} {bucket}/{prefix}"))
+    })
 }
 
 fn empty_plan(found: &EtcdObject, now: Timestamp) -> Plan {

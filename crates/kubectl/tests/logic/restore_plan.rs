@@ -102,6 +102,7 @@ fn seen(sidecar: StoreReport) -> RestorePlanInputs {
     RestorePlanInputs {
         etcd: etcd(3),
         leases: leases(),
+        pods: Lookup::Found(Vec::new()),
         check: RestoreCheck::default(),
         sidecar,
         live: None,
@@ -373,6 +374,21 @@ fn backup_that_lacks_keys_is_a_blocker() {
 
     assert_eq!(created.verdict, Restorability::Action);
     assert!(created.text(now()).to_string().contains("keys are missing"));
+}
+
+#[test]
+fn plan_describes_the_store_of_the_pods_until_they_have_restarted() {
+    let sidecar = json!({
+        "name": "backup-restore",
+        "args": ["server", "--storage-provider=Local", "--store-prefix=previous"],
+        "env": [{ "name": "STORAGE_CONTAINER", "value": "bucket" }],
+    });
+    let pod = serde_json::from_value(json!({ "spec": { "containers": [sidecar] } })).unwrap();
+    let inputs = RestorePlanInputs {
+        pods: Lookup::Found(vec![pod]),
+        ..seen(StoreReport::Listed(read(&reported(&DELTAS, SIZE))))
+    };
+    assert_eq!(plan(&inputs, now()).store.unwrap(), "Local bucket/previous");
 }
 
 #[test]

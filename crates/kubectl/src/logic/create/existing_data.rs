@@ -53,6 +53,7 @@ impl ExistingData {
                  configuration selects one."
             )),
         }
+        lines.add("TLS, authentication and backup encryption follow this command, not that data. Without TLS before, use --no-tls.");
         lines
     }
 }
