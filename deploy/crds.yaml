@@ -1055,6 +1055,52 @@ spec:
                     description: "Timeout of a defragmentation. Default: 15m."
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                     type: string
+                  externallyManagedMembers:
+                    description: Members that another system starts. Cannot be added or removed after creation.
+                    properties:
+                      addresses:
+                        description: IPv4 addresses or host names of the members, one per replica.
+                        items:
+                          type: string
+                        type: array
+                        x-kubernetes-list-type: set
+                      endpointsDiscovery:
+                        description: |-
+                          Lets each sidecar read the members' addresses from a file on its host, so that the configuration does not change
+                          with the members.
+                        properties:
+                          endpointsFilePath:
+                            description: |-
+                              Absolute path of a file with one IP address per line, on each member's host. The sidecar mounts its directory.
+                              Cannot be added or removed after creation.
+                            minLength: 1
+                            type: string
+                          refreshEnabled:
+                            description: "Whether each sidecar keeps its file equal to the member list. Default: false."
+                            type: boolean
+                          refreshInterval:
+                            description: "Interval between refreshes. Default: 30s."
+                            pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: >-
+                            refreshInterval, if specified, must be greater than zero when refreshEnabled is
+                            true
+                          rule: "!has(self.refreshEnabled) || !self.refreshEnabled || !has(self.refreshInterval) || duration(self.refreshInterval) >= duration('1s')"
+                        - message: endpointsFilePath must be set when refreshEnabled is true
+                          rule: has(self.endpointsFilePath) || !has(self.refreshEnabled) || !self.refreshEnabled
+                    type: object
+                    x-kubernetes-validations:
+                    - message: endpointsDiscovery may only be configured when addresses is non-empty
+                      rule: "!has(self.endpointsDiscovery) || !has(self.endpointsDiscovery.endpointsFilePath) || has(self.addresses) && self.addresses.size() > 0"
+                    - message: endpointsDiscovery cannot be enabled or disabled dynamically
+                      rule: >-
+                        (has(self.endpointsDiscovery) &&
+                        has(self.endpointsDiscovery.endpointsFilePath)) == (has(oldSelf.endpointsDiscovery) &&
+                        has(oldSelf.endpointsDiscovery.endpointsFilePath))
+                    - message: addresses field must only be set during creation
+                      rule: has(self.addresses) == has(oldSelf.addresses)
                   heartbeatDuration:
                     description: "Interval at which each sidecar renews its member's Lease. Default: 10s."
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
@@ -1247,11 +1293,12 @@ spec:
                   rule: >-
                     has(oldSelf.bootstrapWithExistingCluster) ||
                     !has(self.bootstrapWithExistingCluster)
+                - message: etcd.spec.etcd.externallyManagedMembers field must only be set during creation
+                  rule: has(self.externallyManagedMembers) == has(oldSelf.externallyManagedMembers)
               externallyManagedMemberAddresses:
                 description: |-
-                  IPv4 addresses or host names of externally managed members, one per replica. The operator creates their Leases,
-                  their configuration and a StatefulSet with zero replicas as a template, but no pods or Services. The field
-                  cannot be added or removed after creation.
+                  The form of `spec.etcd.externallyManagedMembers.addresses` before etcd-druid v0.40. Cannot be added or removed
+                  after creation.
                 items:
                   type: string
                 type: array
@@ -2809,6 +2856,14 @@ spec:
               rule: >-
                 has(self.externallyManagedMemberAddresses) ==
                 has(oldSelf.externallyManagedMemberAddresses)
+            - message: >-
+                etcd.spec.etcd.externallyManagedMembers.addresses length must equal to
+                etcd.spec.replicas
+              rule: "!has(self.etcd.externallyManagedMembers) || !has(self.etcd.externallyManagedMembers.addresses) || self.etcd.externallyManagedMembers.addresses.size() == self.replicas"
+            - message: >-
+                spec.externallyManagedMemberAddresses and spec.etcd.externallyManagedMembers
+                cannot both be set
+              rule: "!(has(self.externallyManagedMemberAddresses) && has(self.etcd.externallyManagedMembers))"
             - message: all etcd.volumeMounts must reference a volume declared in spec.volumes
               rule: "!has(self.etcd.volumeMounts) || has(self.volumes) && self.etcd.volumeMounts.all(m, self.volumes.exists(v, v.name == m.name))"
             - message: all backup.volumeMounts must reference a volume declared in spec.volumes

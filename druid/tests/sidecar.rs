@@ -1,6 +1,7 @@
 //! Tests of `druid server`, mostly together with `druid start-etcd` and real etcd.
 
 mod bootstrap;
+mod endpoints_file;
 mod histories;
 mod initialization;
 mod leases;
@@ -446,22 +447,6 @@ fn the_operator_s_command_line_is_accepted() {
         assert!(log.contains(reported), "{log}");
     }
     assert!(up < Duration::from_secs(5));
-}
-
-#[test]
-fn endpoints_file_is_reported_as_unsupported() {
-    let warns = |path: &str| {
-        // The invalid flag ends the sidecar before it listens.
-        let output = Command::new(druid_binary())
-            .args(["server", "--reelection-period=10ms"])
-            .env("ENDPOINTS", path)
-            .output()
-            .unwrap();
-        String::from_utf8_lossy(&output.stderr).contains("ENDPOINTS is set")
-    };
-
-    assert!(warns("/var/etcd/endpoints"));
-    assert!(!warns(""));
 }
 
 #[test]

@@ -34,8 +34,8 @@ pub use self::backup::{Backup, Compression, LeaderElection, SnapshotCompaction};
 pub use self::bootstrap::{Bootstrap, BootstrapPhase, BootstrapRestore, BootstrapStatus};
 pub use self::encryption::{Decryption, Encryption, EncryptionAnnotationError};
 pub use self::external::{
-    AdvertisedUrls, ExistingCluster, ExistingMember, JoinedCluster, JoinedMember, MemberUrls,
-    UrlsOfMembers,
+    AdvertisedUrls, EndpointsDiscovery, ExistingCluster, ExistingMember, ExternalAddresses,
+    ExternallyManagedMembers, JoinedCluster, JoinedMember, MemberUrls, UrlsOfMembers,
 };
 pub use self::maintenance::Maintenance;
 pub use self::member::{AdditionalPeerUrls, ClientService, EtcdConfig};
@@ -149,6 +149,15 @@ use super::schema::{DNS_LABEL, immutable, rule};
          has(oldSelf.externallyManagedMemberAddresses)",
     ),
     rule(
+        "etcd.spec.etcd.externallyManagedMembers.addresses length must equal to etcd.spec.replicas",
+        "!has(self.etcd.externallyManagedMembers) || !has(self.etcd.externallyManagedMembers.addresses) || \
+         self.etcd.externallyManagedMembers.addresses.size() == self.replicas",
+    ),
+    rule(
+        "spec.externallyManagedMemberAddresses and spec.etcd.externallyManagedMembers cannot both be set",
+        "!(has(self.externallyManagedMemberAddresses) && has(self.etcd.externallyManagedMembers))",
+    ),
+    rule(
         "all etcd.volumeMounts must reference a volume declared in spec.volumes",
         "!has(self.etcd.volumeMounts) || has(self.volumes) && \
          self.etcd.volumeMounts.all(m, self.volumes.exists(v, v.name == m.name))",
@@ -214,9 +223,8 @@ pub struct EtcdSpec {
     pub volume_claim_template: Option<String>,
     /// Whether the containers run as root instead of user 65532. Default: false.
     pub run_as_root: Option<bool>,
-    /// IPv4 addresses or host names of externally managed members, one per replica. The operator creates their Leases,
-    /// their configuration and a StatefulSet with zero replicas as a template, but no pods or Services. The field
-    /// cannot be added or removed after creation.
+    /// The form of `spec.etcd.externallyManagedMembers.addresses` before etcd-druid v0.40. Cannot be added or removed
+    /// after creation.
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub externally_managed_member_addresses: Option<Vec<String>>,
     /// Additional volumes of the pods. Mount them with `spec.etcd.volumeMounts` or `spec.backup.volumeMounts`.

@@ -5,7 +5,7 @@
 //! types that are parsed from these, such as the operator's `render::Spec`.
 //!
 //! The CRDs ([`Kind::definition`]) are generated from these types, and the doc comments become their descriptions. The
-//! CRDs are compatible with etcd-druid v0.39.2 and add optional fields, including `spec.upgrade` and `status.upgrade`
+//! CRDs are compatible with etcd-druid v0.40.1 and add optional fields, including `spec.upgrade` and `status.upgrade`
 //! of an Etcd, the fields that etcd-druid has renamed since v0.37, more operations of [`EtcdOpsTask`], and its
 //! `status.result`.
 
@@ -32,13 +32,13 @@ pub use definitions::Kind;
 pub use etcd::{
     AdditionalPeerUrls, AdvertisedUrls, Auth, Backup, Bootstrap, BootstrapPhase, BootstrapRestore,
     BootstrapStatus, CaReference, ClientService, Compression, CrossVersionObjectReference,
-    Decryption, Encryption, EncryptionAnnotationError, Etcd, EtcdConfig, EtcdMember, EtcdSpec,
-    EtcdStatus, ExistingCluster, ExistingMember, HaltRecord, JoinedCluster, JoinedMember,
-    LeaderElection, MAX_MEMBERS, Maintenance, ManagedSecret, ManagedTls, MemberRecord, MemberUrls,
-    PeerTls, ProblemRecord, ReplacementRecord, RevisionRecord, SchedulingConstraints,
-    SecretKeyReference, SharedConfig, SnapshotCompaction, SnapshotRecord, Tls, Upgrade,
-    UpgradeHistory, UpgradeMember, UpgradeRecord, UpgradeSnapshot, UpgradeStatus, UrlsOfMembers,
-    WaitRecord,
+    Decryption, Encryption, EncryptionAnnotationError, EndpointsDiscovery, Etcd, EtcdConfig,
+    EtcdMember, EtcdSpec, EtcdStatus, ExistingCluster, ExistingMember, ExternalAddresses,
+    ExternallyManagedMembers, HaltRecord, JoinedCluster, JoinedMember, LeaderElection, MAX_MEMBERS,
+    Maintenance, ManagedSecret, ManagedTls, MemberRecord, MemberUrls, PeerTls, ProblemRecord,
+    ReplacementRecord, RevisionRecord, SchedulingConstraints, SecretKeyReference, SharedConfig,
+    SnapshotCompaction, SnapshotRecord, Tls, Upgrade, UpgradeHistory, UpgradeMember, UpgradeRecord,
+    UpgradeSnapshot, UpgradeStatus, UrlsOfMembers, WaitRecord,
 };
 pub use number::Int32;
 pub use ops_task::{

@@ -141,7 +141,7 @@ fn etcd_schema_has_all_etcd_druid_fields_and_bounds() {
     let mut ours = BTreeSet::new();
     facts("Etcd", schema, &mut ours);
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../operator-core/tests/etcd-druid-output/schema-v0.39.txt");
+        .join("../operator-core/tests/etcd-druid-output/schema-v0.40.txt");
     let theirs = std::fs::read_to_string(path).unwrap();
     let theirs: BTreeSet<_> = theirs.lines().map(str::to_owned).collect();
     let among = |it: &String, all: &[&str]| all.iter().any(|part| it.contains(part));

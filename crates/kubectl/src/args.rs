@@ -174,7 +174,7 @@ pub(super) struct MoveArgs {
     pub(super) output: Format,
 }
 
-/// Check the Etcds of etcd-druid v0.37 to v0.39, show what changes with druid, and take them over.
+/// Check the Etcds of etcd-druid v0.37 to v0.40, show what changes with druid, and take them over.
 ///
 /// Changes nothing without --stop and --start. No etcd pod is restarted.
 #[derive(Clone, Debug, clap::Args)]

@@ -124,7 +124,7 @@ mod tests {
 
     /// Returns the outermost fields below `path` that etcd-druid's CRD lacks.
     fn added_fields(schema: &Value, path: &str) -> Vec<String> {
-        let upstream = include_str!("../tests/etcd-druid-output/schema-v0.39.txt");
+        let upstream = include_str!("../tests/etcd-druid-output/schema-v0.40.txt");
         if !upstream.contains(&format!("Etcd.{path} ")) {
             return vec![path.to_owned()];
         }

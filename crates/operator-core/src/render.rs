@@ -19,6 +19,7 @@ mod copy_job;
 mod difference;
 mod disruption_budget;
 mod encryption;
+mod endpoints_file;
 mod etcd_container;
 mod eviction;
 mod external_members;
@@ -71,6 +72,7 @@ pub use copy_job::{
 pub use difference::{Difference, compare};
 pub use disruption_budget::{disruption_budget, required_pods, unhealthy_pod_eviction_policy};
 pub use encryption::Encryption;
+pub use endpoints_file::EndpointsFile;
 pub use external_members::Source;
 pub use healing::{applicable, before_apply};
 pub use host_paths::{BUCKETS, HostPaths, host_paths_of};

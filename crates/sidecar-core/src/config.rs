@@ -14,9 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use druid_etcd_format::data_dir::{ClusterId, IdentityError, InitialCluster};
 use druid_upgrade::etcd::member::MemberName;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use thiserror::Error;
 
+use super::endpoints::Endpoints;
 use super::initialize::Origin;
 use super::membership::{Listed, PeerState};
 use super::yaml;
@@ -76,6 +77,8 @@ impl PodNames {
 pub struct MountedConfig {
     keys: Map<String, Value>,
     founders: Vec<(MemberName, String)>,
+    /// Whether the members are those of an endpoints file.
+    is_discovered: bool,
 }
 
 impl MountedConfig {
@@ -84,7 +87,55 @@ impl MountedConfig {
             return Err(ConfigError::NotAMapping);
         };
         let founders = founders(text(&keys, CLUSTER)?)?;
-        Ok(Self { keys, founders })
+        Ok(Self {
+            keys,
+            founders,
+            is_discovered: false,
+        })
+    }
+
+    /// Replaces the configured members with those of an endpoints file.
+    pub fn with_members(mut self, endpoints: &Endpoints) -> Result<Self, ConfigError> {
+        let client_urls = self.discovered_urls(CLIENT_URLS, endpoints)?;
+        self.founders = self.discovered_urls(PEER_URLS, endpoints)?;
+
+        for (key, members) in [(CLIENT_URLS, &client_urls), (PEER_URLS, &self.founders)] {
+            let by_member = members
+                .iter()
+                .map(|(name, url)| (name.0.clone(), json!([url])));
+            self.keys.insert(key.to_owned(), by_member.collect());
+        }
+
+        let entries = self
+            .founders
+            .iter()
+            .map(|(name, url)| format!("{name}={url}"));
+        let cluster = entries.collect::<Vec<_>>().join(",");
+        self.keys.insert(CLUSTER.to_owned(), cluster.into());
+        self.is_discovered = true;
+        Ok(self)
+    }
+
+    /// Takes the scheme and the port from the first URL under `key`.
+    fn discovered_urls(
+        &self,
+        key: &'static str,
+        endpoints: &Endpoints,
+    ) -> Result<Vec<(MemberName, String)>, ConfigError> {
+        let placeholder = self.all_urls(key).into_iter().next();
+        let urls = placeholder.and_then(|url| endpoints.urls(&url));
+        let urls = urls.ok_or_else(|| ConfigError::Wrong {
+            key: key.to_owned(),
+            wanted: "a URL with a scheme and a port",
+        })?;
+        urls.into_iter()
+            .map(|(pod, url)| Ok((self.member(&pod)?, url)))
+            .collect()
+    }
+
+    /// Returns whether the members are those of an endpoints file, which may lack some.
+    pub fn is_discovered(&self) -> bool {
+        self.is_discovered
     }
 
     /// Returns whether `initial-cluster` lists more than one member.
@@ -110,9 +161,9 @@ impl MountedConfig {
         }
     }
 
-    /// Returns a member of the running cluster that `initial-cluster` does not list.
+    /// Returns a member of the running cluster that belongs to another Etcd, because `initial-cluster` does not list it.
     pub fn unknown_member(&self, seen: &PeerState) -> Option<MemberName> {
-        let PeerState::List(listed) = seen else {
+        let (PeerState::List(listed), false) = (seen, self.is_discovered) else {
             return None;
         };
         let is_unknown = |name: &&MemberName| {
@@ -174,7 +225,11 @@ impl MountedConfig {
 
     /// Returns the client URLs of all members, without duplicates.
     pub fn all_client_urls(&self) -> Vec<String> {
-        let mut all: Vec<String> = match self.keys.get(CLIENT_URLS) {
+        self.all_urls(CLIENT_URLS)
+    }
+
+    fn all_urls(&self, key: &str) -> Vec<String> {
+        let mut all: Vec<String> = match self.keys.get(key) {
             Some(Value::String(urls)) => urls.split(',').map(str::to_owned).collect(),
             Some(Value::Object(members)) => members
                 .values()

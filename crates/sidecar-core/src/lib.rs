@@ -23,6 +23,7 @@ pub mod corruption;
 pub mod data_loss;
 pub mod defragment;
 pub mod discovery;
+pub mod endpoints;
 pub mod fence;
 pub mod handshake;
 pub mod hibernation;

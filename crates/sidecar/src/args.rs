@@ -53,6 +53,14 @@ pub struct Args {
     /// Client URLs of the cluster. Default: the URLs in the mounted etcd configuration
     #[arg(long, value_delimiter = ',', value_name = "URL")]
     pub(super) service_endpoints: Vec<String>,
+    /// Keep the file that `ENDPOINTS` names equal to the member list. That file has the IP addresses of externally managed
+    /// members, and takes precedence over --service-endpoints
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
+        default_missing_value = "true", action = Set, value_parser = druid_common::text::boolean, value_name = "BOOL")]
+    pub(super) enable_endpoints_refresh: bool,
+    /// Interval between refreshes of the endpoints file
+    #[arg(long, default_value = "30s", value_name = "DURATION")]
+    pub(super) endpoints_refresh_interval: GoDuration,
     /// CA certificate for verifying etcd's server certificates (PEM)
     #[arg(long, value_name = "FILE")]
     pub(super) cacert: Option<PathBuf>,

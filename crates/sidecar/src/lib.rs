@@ -22,6 +22,7 @@ pub mod compact;
 mod data;
 mod defragment;
 mod delegate;
+mod endpoints_file;
 mod fence;
 mod heartbeat;
 mod hibernation;
@@ -80,6 +81,7 @@ use backup_services::BackupServicesError;
 use clients::{Clients, ClientsError};
 use defragment::{Defragmenter, Schedule, ScheduleError};
 use delegate::Delegate;
+use endpoints_file::EndpointsFile;
 use hibernation::Hibernation;
 use initialization::{Initialization, Initializer, StartRequest};
 use leader_watch::LeaderWatch;
@@ -112,6 +114,10 @@ pub enum ServerError {
     Listen { port: u16, source: std::io::Error },
     #[error("{flag} must be at least 1s")]
     TooShort { flag: &'static str },
+    #[error(
+        "--enable-endpoints-refresh requires the variable ENDPOINTS, with the path of the file"
+    )]
+    NoEndpointsFile,
     #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
 }
@@ -121,12 +127,6 @@ pub async fn run(args: Args, ignored: Vec<String>) -> ExitCode {
     druid_common::logging::start_logrus();
     for flag in ignored {
         tracing::info!("--{flag} has no effect here and is ignored");
-    }
-    if std::env::var_os("ENDPOINTS").is_some_and(|path| !path.is_empty()) {
-        tracing::warn!(
-            "ENDPOINTS is set, but etcd-backup-restore's endpoints file is not supported; the sidecar finds the other \
-             members only through --service-endpoints and etcd's configuration"
-        );
     }
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     match serve(&args).await {
@@ -201,6 +201,7 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     let schedule = Schedule::parse(&args.defragmentation_schedule)?;
     let environment = Environment::read();
     let source = environment.source();
+    check_endpoints_file(args, &source)?;
     let mut tasks = JoinSet::new();
     let Prepared {
         shared,
@@ -412,6 +413,11 @@ impl Shared {
             min_uptime: defragment::MIN_UPTIME,
         };
         tasks.spawn(defragmenter.run(self.leadership.clone()));
+        if let Some(file) = self.source.endpoints.clone()
+            && args.enable_endpoints_refresh
+        {
+            tasks.spawn(file.refresh(clients(), args.endpoints_refresh_interval.0));
+        }
         tasks.spawn(cluster_size::track_cluster_size(
             self.metrics.clone(),
             clients(),
@@ -523,6 +529,26 @@ fn check(args: &Args) -> Result<(), ServerError> {
     Ok(())
 }
 
+/// A member that cannot read its endpoints file would wait forever, so the sidecar does not start.
+fn check_endpoints_file(args: &Args, source: &Source) -> Result<(), ServerError> {
+    if source.endpoints.is_some() {
+        source.member_config()?;
+    }
+    if !args.enable_endpoints_refresh {
+        return Ok(());
+    }
+
+    if args.endpoints_refresh_interval.0 < Duration::from_secs(1) {
+        let flag = "--endpoints-refresh-interval";
+        return Err(ServerError::TooShort { flag });
+    }
+    source
+        .endpoints
+        .as_ref()
+        .map(drop)
+        .ok_or(ServerError::NoEndpointsFile)
+}
+
 /// Creates the etcd clients. The cluster endpoints default to those in the mounted configuration.
 fn clients(args: &Args, source: &Source) -> Result<Clients, ClientsError> {
     let parse = |flag, url: &String| -> Result<Endpoint, ClientsError> {
@@ -531,7 +557,10 @@ fn clients(args: &Args, source: &Source) -> Result<Clients, ClientsError> {
     };
     let local = args.endpoints.first().ok_or(ClientsError::None)?;
     let local = parse("--endpoints", local)?;
-    let service = if args.service_endpoints.is_empty() {
+    let service = if source.endpoints.is_some() {
+        // The file changes, so each search for the cluster reads its members again.
+        Vec::new()
+    } else if args.service_endpoints.is_empty() {
         let mounted = source.read().map(|file| file.all_client_urls());
         let urls = mounted.unwrap_or_default();
         urls.iter().filter_map(|url| url.parse().ok()).collect()
@@ -567,6 +596,7 @@ struct Environment {
     namespace: Option<String>,
     peer_service: Option<String>,
     kubeconfig: Option<PathBuf>,
+    endpoints: Option<EndpointsFile>,
 }
 
 impl Environment {
@@ -578,13 +608,19 @@ impl Environment {
             namespace: text("POD_NAMESPACE"),
             peer_service: text("PEER_SERVICE"),
             kubeconfig: text("KUBECONFIG").map(PathBuf::from),
+            endpoints: text("ENDPOINTS").map(|path| EndpointsFile {
+                path: path.into(),
+                pod_ip: text("POD_IP").unwrap_or_default(),
+            }),
         }
     }
 
     /// Returns the source of the etcd configuration.
     fn source(&self) -> Source {
         let (path, pod) = (self.etcd_conf.clone(), self.pod.clone());
-        Source::new(path, pod, self.peer_service.clone())
+        let mut source = Source::new(path, pod, self.peer_service.clone());
+        source.endpoints.clone_from(&self.endpoints);
+        source
     }
 
     /// Returns the name under which this Etcd records its timelines.

@@ -68,8 +68,8 @@ pub(crate) enum Retries {
 /// Where to look for the cluster, besides the cluster endpoints.
 #[derive(Debug)]
 pub(super) struct Addresses {
-    /// The client URLs of the other Etcd's members during a move.
-    pub(super) foreign: Vec<String>,
+    /// The client URLs of the members in an endpoints file, and of the other Etcd's members during a move.
+    pub(super) additional: Vec<String>,
     /// The client URLs of this Etcd's members, which are queried if a Service leads to the wrong cluster.
     pub(super) configured: Vec<String>,
 }
@@ -214,7 +214,7 @@ impl Members {
         let mut round = Round::default();
         let is_found = self
             .query(
-                self.clients.service_and(&addresses.foreign),
+                self.clients.service_and(&addresses.additional),
                 search,
                 &mut round,
             )

@@ -9,6 +9,8 @@ use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::watch;
 
+use crate::endpoints_file::{EndpointsFile, EndpointsFileError};
+
 #[derive(Debug, Error)]
 pub enum MountedError {
     #[error("{}: {source}; mount the etcd configuration there, or set ETCD_CONF to its path", path.display())]
@@ -25,6 +27,8 @@ pub enum MountedError {
     Config { path: PathBuf, source: ConfigError },
     #[error("POD_NAME is not set; it identifies this member in the etcd configuration")]
     NoPodName,
+    #[error(transparent)]
+    Endpoints(#[from] EndpointsFileError),
 }
 
 /// The location of the configuration and the identity of this pod.
@@ -33,6 +37,8 @@ pub(crate) struct Source {
     path: PathBuf,
     pod: Option<String>,
     service: Option<String>,
+    /// The file that lists the members in place of the configuration.
+    pub(super) endpoints: Option<EndpointsFile>,
     /// The configuration from flags, used if no file is mounted.
     given: Option<MountedConfig>,
     /// The peer URLs in the last configuration that this process has served to etcd.
@@ -57,6 +63,7 @@ impl Source {
             path: path.unwrap_or_else(|| "/var/etcd/config/etcd.conf.yaml".into()),
             pod,
             service,
+            endpoints: None,
             given: None,
             served_peer_urls: watch::Sender::new(Vec::new()),
         }
@@ -96,7 +103,14 @@ impl Source {
             path: self.path.clone(),
             why,
         })?;
-        MountedConfig::new(value).map_err(config(&self.path))
+        let file = MountedConfig::new(value).map_err(config(&self.path))?;
+
+        let Some(endpoints) = &self.endpoints else {
+            return Ok(file);
+        };
+        let pod = self.pod.as_deref().ok_or(MountedError::NoPodName)?;
+        file.with_members(&endpoints.read(pod)?)
+            .map_err(config(&self.path))
     }
 
     /// Reads the configuration and resolves this member's name and URLs.

@@ -176,7 +176,7 @@ fn shared_type<'a>(name: &'a str, path: &str, etcd: &'a Value) -> Object<'a> {
 #[test]
 fn every_field_of_the_custom_resources_is_described() {
     let introduction = format!(
-        "`druid crds` prints the CRDs. They extend those of etcd-druid v0.39.2 with optional fields.\n\n\
+        "`druid crds` prints the CRDs. They extend those of etcd-druid v0.40.1 with optional fields.\n\n\
         Each table lists the fields of one object, and the column Type links to the objects in it. An object without a \
         link is a map or an embedded Kubernetes type; see the Kubernetes API reference. {TYPE_NAMES} A string that is marked \
         \"pattern\" must match a regular expression in the CRD."

@@ -4,8 +4,90 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_with_macros::skip_serializing_none;
 
+use super::EtcdSpec;
 use crate::Time;
-use crate::schema::{DNS_LABEL, MEMBER, Rule, rule};
+use crate::schema::{DNS_LABEL, DURATION, MEMBER, Rule, rule};
+
+/// Members that another system starts, for example as static pods. The operator creates their Leases, their configuration
+/// and a StatefulSet with zero replicas as a template, but no pods or Services.
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [
+    rule(
+        "endpointsDiscovery may only be configured when addresses is non-empty",
+        "!has(self.endpointsDiscovery) || !has(self.endpointsDiscovery.endpointsFilePath) || \
+         has(self.addresses) && self.addresses.size() > 0",
+    ),
+    rule(
+        "endpointsDiscovery cannot be enabled or disabled dynamically",
+        "(has(self.endpointsDiscovery) && has(self.endpointsDiscovery.endpointsFilePath)) == \
+         (has(oldSelf.endpointsDiscovery) && has(oldSelf.endpointsDiscovery.endpointsFilePath))",
+    ),
+    rule(
+        "addresses field must only be set during creation",
+        "has(self.addresses) == has(oldSelf.addresses)",
+    ),
+]))]
+pub struct ExternallyManagedMembers {
+    /// IPv4 addresses or host names of the members, one per replica.
+    #[schemars(extend("x-kubernetes-list-type" = "set"))]
+    pub addresses: Option<Vec<String>>,
+    /// Lets each sidecar read the members' addresses from a file on its host, so that the configuration does not change
+    /// with the members.
+    pub endpoints_discovery: Option<EndpointsDiscovery>,
+}
+
+/// The file from which a sidecar reads the addresses of the members.
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [
+    rule(
+        "refreshInterval, if specified, must be greater than zero when refreshEnabled is true",
+        "!has(self.refreshEnabled) || !self.refreshEnabled || !has(self.refreshInterval) || \
+         duration(self.refreshInterval) >= duration('1s')",
+    ),
+    rule(
+        "endpointsFilePath must be set when refreshEnabled is true",
+        "has(self.endpointsFilePath) || !has(self.refreshEnabled) || !self.refreshEnabled",
+    ),
+]))]
+pub struct EndpointsDiscovery {
+    /// Absolute path of a file with one IP address per line, on each member's host. The sidecar mounts its directory.
+    /// Cannot be added or removed after creation.
+    #[schemars(length(min = 1))]
+    pub endpoints_file_path: Option<String>,
+    /// Whether each sidecar keeps its file equal to the member list. Default: false.
+    pub refresh_enabled: Option<bool>,
+    /// Interval between refreshes. Default: 30s.
+    #[schemars(extend("pattern" = DURATION))]
+    pub refresh_interval: Option<String>,
+}
+
+/// The addresses of externally managed members, from either of the two fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ExternalAddresses<'a> {
+    /// The path of the field.
+    pub field: &'static str,
+    pub addresses: &'a [String],
+}
+
+impl EtcdSpec {
+    /// Returns `None` unless the members are externally managed.
+    pub fn external_addresses(&self) -> Option<ExternalAddresses<'_>> {
+        if let Some(members) = &self.etcd.externally_managed_members {
+            return Some(ExternalAddresses {
+                field: "spec.etcd.externallyManagedMembers",
+                addresses: members.addresses.as_deref().unwrap_or_default(),
+            });
+        }
+        Some(ExternalAddresses {
+            field: "spec.externallyManagedMemberAddresses",
+            addresses: self.externally_managed_member_addresses.as_deref()?,
+        })
+    }
+}
 
 /// Additional URLs that members advertise to external clients and peers.
 #[skip_serializing_none]

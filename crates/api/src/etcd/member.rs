@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with_macros::skip_serializing_none;
 
-use super::external::{AdvertisedUrls, ExistingCluster};
+use super::external::{AdvertisedUrls, ExistingCluster, ExternallyManagedMembers};
 use super::tls::{PeerTls, Tls};
 use crate::schema::{CRON, DURATION, MEMBER, rule};
 use crate::{Int32, SecretReference};
@@ -70,6 +70,10 @@ use crate::{Int32, SecretReference};
     rule(
         "etcd.spec.etcd.bootstrapWithExistingCluster cannot be added after the Etcd resource has been created",
         "has(oldSelf.bootstrapWithExistingCluster) || !has(self.bootstrapWithExistingCluster)",
+    ),
+    rule(
+        "etcd.spec.etcd.externallyManagedMembers field must only be set during creation",
+        "has(self.externallyManagedMembers) == has(oldSelf.externallyManagedMembers)",
     ),
 ]))]
 pub struct EtcdConfig {
@@ -142,6 +146,8 @@ pub struct EtcdConfig {
         "x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["mountPath"],
     ))]
     pub volume_mounts: Option<Vec<VolumeMount>>,
+    /// Members that another system starts. Cannot be added or removed after creation.
+    pub externally_managed_members: Option<ExternallyManagedMembers>,
 }
 
 /// Additional peer URLs of one member.

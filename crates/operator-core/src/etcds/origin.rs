@@ -136,7 +136,7 @@ pub fn lacks_tls_setting(etcd: &Etcd) -> bool {
 
     // The managed certificates have only the DNS names of this Etcd's pods, and only those pods trust their CA.
     let has_outside_members = spec.etcd.bootstrap_with_existing_cluster.is_some()
-        || spec.externally_managed_member_addresses.is_some()
+        || spec.external_addresses().is_some()
         || annotation(&etcd.metadata, DISABLE_RUNTIME_COMPONENTS).is_some();
     let has_outside_urls = spec.etcd.additional_advertised_urls.is_some()
         || spec.etcd.additional_advertise_peer_urls.is_some();

@@ -137,9 +137,8 @@ impl Cluster {
                 etcd: name.clone(),
                 addresses: object
                     .spec
-                    .externally_managed_member_addresses
-                    .clone()
-                    .unwrap_or_default(),
+                    .external_addresses()
+                    .map_or_default(|it| it.addresses.to_vec()),
                 port: number.unwrap_or(DEFAULT_SIDECAR_PORT),
                 ca_keys: backup
                     .tls

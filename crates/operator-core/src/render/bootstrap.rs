@@ -75,21 +75,15 @@ pub(super) fn parse(
 
 /// Refuses the field `one` if the Etcd's members do not run in a StatefulSet.
 pub(super) fn require_pods(one: &'static str, etcd: &Etcd, reader: &mut Reader) {
-    let (spec, annotations) = (&etcd.spec, etcd.metadata.annotations.as_ref());
-    let no_pods = names::DISABLE_RUNTIME_COMPONENTS;
-    for (other, is_set) in [
-        (
-            "spec.externallyManagedMemberAddresses",
-            spec.externally_managed_member_addresses.is_some(),
-        ),
-        (
-            no_pods,
-            annotations.is_some_and(|it| it.contains_key(no_pods)),
-        ),
-    ] {
-        if is_set {
-            reader.add(SpecError::MutuallyExclusive { one, other });
-        }
+    if let Some(external) = etcd.spec.external_addresses() {
+        let other = external.field;
+        reader.add(SpecError::MutuallyExclusive { one, other });
+    }
+
+    let other = names::DISABLE_RUNTIME_COMPONENTS;
+    let annotations = etcd.metadata.annotations.as_ref();
+    if annotations.is_some_and(|it| it.contains_key(other)) {
+        reader.add(SpecError::MutuallyExclusive { one, other });
     }
 }
 

@@ -62,7 +62,9 @@ fn file(spec: &Spec, release: Release) -> String {
     let mut set = |key: &str, value: Yaml| keys.insert(key.to_owned(), value);
     set(
         "advertise-client-urls",
-        Yaml::Mapping(by_member(client_urls(spec))),
+        Yaml::Mapping(by_member(
+            placeholder(spec, client, ports.client).unwrap_or_else(|| client_urls(spec)),
+        )),
     );
     if spec.jwt_key().is_some() {
         set("auth-token", JWT_TOKENS.into());
@@ -72,7 +74,7 @@ fn file(spec: &Spec, release: Release) -> String {
         set("client-transport-security", tls);
     }
     set("data-dir", DATA_DIR.into());
-    let urls = peer_urls(spec);
+    let urls = placeholder(spec, peer, ports.peer).unwrap_or_else(|| peer_urls(spec));
     set("initial-cluster", initial_cluster(spec, &urls).into());
     set(
         "initial-advertise-peer-urls",
@@ -193,6 +195,14 @@ fn urls(
         (member, urls)
     });
     all.collect()
+}
+
+/// With an endpoints file, the sidecars take only the scheme and the port from the configuration. It therefore does not
+/// change with the members, which would restart their static pods.
+fn placeholder(spec: &Spec, scheme: &str, port: u16) -> Option<Vec<(String, Vec<String>)>> {
+    spec.endpoints_file.as_ref()?;
+    let url = format!("{scheme}://localhost:{port}");
+    Some(vec![(spec.identity.local_host(), vec![url])])
 }
 
 fn initial_cluster(spec: &Spec, urls: &[(String, Vec<String>)]) -> String {

@@ -1,7 +1,7 @@
 //! Members outside the Etcd's pods: members of a cluster that the Etcd joins, and externally managed members.
 
 use druid_api::conditions::{Kind, find};
-use druid_api::{Condition, Etcd, JoinedMember};
+use druid_api::{Condition, Etcd, ExternalAddresses, JoinedMember};
 
 use super::problem::SpecError;
 use super::reader::Reader;
@@ -66,9 +66,9 @@ pub(super) fn source(etcd: &Etcd, reader: &mut Reader) -> Source {
     source
 }
 
-/// Validates `externallyManagedMemberAddresses`.
+/// Validates the addresses of externally managed members.
 pub(super) fn addresses(etcd: &Etcd, reader: &mut Reader) -> Vec<String> {
-    let Some(addresses) = &etcd.spec.externally_managed_member_addresses else {
+    let Some(ExternalAddresses { field, addresses }) = etcd.spec.external_addresses() else {
         return Vec::new();
     };
     // Each address becomes part of a Lease name.
@@ -79,10 +79,10 @@ pub(super) fn addresses(etcd: &Etcd, reader: &mut Reader) -> Vec<String> {
                 .all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-'))
     };
     if addresses.is_empty() || !addresses.iter().all(fits) {
-        reader.add(SpecError::Addresses);
+        reader.add(SpecError::Addresses { field });
     }
     if etcd.spec.etcd.bootstrap_with_existing_cluster.is_some() {
         reader.add(SpecError::ExternalMembers);
     }
-    addresses.clone()
+    addresses.to_vec()
 }

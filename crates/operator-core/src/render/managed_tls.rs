@@ -26,12 +26,12 @@ pub(super) fn parse(object: &Etcd, reader: &mut Reader) -> Option<Box<ManagedNam
             etcd.additional_advertise_peer_urls.is_some(),
             "spec.etcd.additionalAdvertisePeerURLs",
         ),
-        (
-            spec.externally_managed_member_addresses.is_some(),
-            "spec.externallyManagedMemberAddresses",
-        ),
     ];
-    for (_, other) in conflicts.into_iter().filter(|it| it.0) {
+    let conflicts = conflicts
+        .into_iter()
+        .filter(|it| it.0)
+        .map(|(_, field)| field);
+    for other in conflicts.chain(spec.external_addresses().map(|it| it.field)) {
         reader.add(SpecError::MutuallyExclusive {
             one: "spec.tls.managed",
             other,

@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 
 use super::additions;
 use super::encryption::Encryption;
+use super::endpoints_file::EndpointsFile;
 use super::meta::{without_reserved_annotations, without_reserved_labels};
 use super::problem::{Notice, SpecError, SpecErrors};
 use super::reader::Reader;
@@ -52,6 +53,8 @@ impl Spec {
             suspended: annotated(etcd, names::SUSPEND_RECONCILE),
             source: external_members::source(etcd, &mut reader),
             addresses: external_members::addresses(etcd, &mut reader),
+            endpoints_file: EndpointsFile::parse(etcd, pods.as_ref().ok(), &mut reader)
+                .map(Box::new),
             unhealthy_eviction: annotated(etcd, names::ALLOW_UNHEALTHY_EVICTION),
             deletes_volumes: deletes_volumes(wanted),
             member_prefix: non_empty(wanted.member_name_prefix.as_ref()),

@@ -131,11 +131,13 @@ pub enum SpecError {
     )]
     ExternalMembers,
     /// The list of externally managed member addresses is empty or has an invalid entry.
+    #[error("{field} has no address, or one that is neither an IPv4 address nor a host name")]
+    Addresses { field: &'static str },
+    /// The path of the endpoints file is not that of a file in a directory of the host.
     #[error(
-        "spec.externallyManagedMemberAddresses is empty, or has an entry that is neither an IPv4 address nor a host \
-         name"
+        "spec.etcd.externallyManagedMembers.endpointsDiscovery.endpointsFilePath is not the absolute path of a file"
     )]
-    Addresses,
+    EndpointsFilePath,
     /// A restore is not possible, because members outside this Etcd may have quorum.
     #[error("the cluster has members outside this Etcd, which may have a quorum")]
     ExistingCluster,
@@ -304,6 +306,7 @@ impl SpecError {
             | Self::Word { field, .. }
             | Self::Provider { field, .. }
             | Self::NoSecret { field }
+            | Self::Addresses { field }
             | Self::NoCredentials { field, .. }
             | Self::NoContainer { field }
             | Self::KmsKey { field }
@@ -312,7 +315,7 @@ impl SpecError {
             | Self::Url { field, .. }
             | Self::SecretMissing { field, .. }
             | Self::HostPath { field, .. } => field,
-            Self::ExternalMembers | Self::Addresses => "spec.externallyManagedMemberAddresses",
+            Self::ExternalMembers | Self::EndpointsFilePath => "spec.etcd.externallyManagedMembers",
             Self::ExistingCluster | Self::JoinUnfinished => {
                 "spec.etcd.bootstrapWithExistingCluster"
             }
@@ -380,7 +383,8 @@ impl Diagnostic for SpecError {
             Self::Url { .. } => "Url",
             Self::ExternalMembers => "ExternalMembers",
             Self::ExistingCluster => "ExistingCluster",
-            Self::Addresses => "Addresses",
+            Self::Addresses { .. } => "Addresses",
+            Self::EndpointsFilePath => "EndpointsFilePath",
             Self::JoinUnfinished => "JoinUnfinished",
             Self::MutuallyExclusive { .. } => "MutuallyExclusive",
             Self::RestoreTime { .. } => "RestoreTime",
@@ -456,7 +460,8 @@ impl Diagnostic for SpecError {
             Self::Taken { field, .. } => format!("use another name or path in {field}"),
             Self::Url { field, .. } => format!("use URLs such as https://10.0.0.1:2380 in {field}, without a path"),
             Self::ExternalMembers => "use the system that manages these members".to_owned(),
-            Self::Addresses => "specify one lowercase address for each member".to_owned(),
+            Self::Addresses { .. } => "specify one lowercase address for each member".to_owned(),
+            Self::EndpointsFilePath => "use a path such as /var/lib/etcd/endpoints/ENDPOINTS".to_owned(),
             Self::ExistingCluster => "finish or roll back the move first, after kubectl druid recover if quorum is lost".to_owned(),
             Self::JoinUnfinished => "wait until all members have joined; if none has a pod yet, delete the Etcd".to_owned(),
             Self::MutuallyExclusive { .. } => "remove one of the two".to_owned(),
@@ -501,7 +506,7 @@ impl Diagnostic for SpecError {
                 format!("add an image named etcd-wrapper-{minor}.PATCH to the image vector")
             }
             Self::MemberRenamed { .. } => "recreate the Etcd with its previous spec.memberNamePrefix".to_owned(),
-            Self::PeerUrlsChanged { .. } => "use the previous peer TLS setting, peer port and namespace until the members run".to_owned(),
+            Self::PeerUrlsChanged { .. } => "use the previous peer TLS setting (for http: spec.tls.managed: false), peer port and namespace until the members run".to_owned(),
             Self::VolumeCheckFailed { .. } => format!(
                 "fix the cause and wait up to 10 minutes for a retry, or {STATE_VERSION}, and annotate the Etcd with \
                  {SKIP_VOLUME_CHECK}=true"

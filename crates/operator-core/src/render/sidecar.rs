@@ -56,6 +56,9 @@ pub(super) fn container(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> 
     if let Some(secondary) = &pods.secondary {
         secondary.add_to(&mut container);
     }
+    if let Some(file) = &spec.endpoints_file {
+        file.add_to(&mut container);
+    }
     pods.backup_additions.add_to(&mut container);
     if let Some(tls) = pods
         .backup_tls
@@ -217,6 +220,9 @@ fn arguments(spec: &Spec, pods: &Pods) -> Vec<String> {
     all.flag("use-etcd-wrapper", true);
     if spec.runtime_components {
         all.flag("enable-member-lease-renewal", true);
+        if let Some(file) = &spec.endpoints_file {
+            file.add_flags(&mut all);
+        }
         all.time("k8s-heartbeat-duration", sidecar.heartbeat, "10s");
     }
     all.flag("embedded-etcd-quota-bytes", spec.config.quota);

@@ -16,6 +16,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::core::v1::{Container, EnvVar, LocalObjectReference, VolumeMount};
 
 use super::encryption::Encryption;
+use super::endpoints_file::EndpointsFile;
 use super::external_members::Source;
 use super::problem::{Notice, SpecErrors};
 use super::store::Store;
@@ -40,6 +41,8 @@ pub struct Spec {
     pub bootstrap: Option<Box<BootstrapSource>>,
     /// The addresses of externally managed members.
     pub addresses: Vec<String>,
+    /// Set if their sidecars read the addresses from a file instead of the configuration.
+    pub endpoints_file: Option<Box<EndpointsFile>>,
     /// Whether unready pods may be evicted regardless of the disruption budget.
     pub unhealthy_eviction: bool,
     /// Whether PVCs are deleted on scale-in.

@@ -209,6 +209,7 @@ fn volumes(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Result<Vec<Vo
         let volume = secondary.volume(inputs.host_paths);
         volumes.extend(volume.map_err(SpecErrors::one)?);
     }
+    volumes.extend(spec.endpoints_file.as_ref().map(|it| it.volume()));
     if pods.user == User::Nonroot {
         volumes.extend(HOMES.map(security::home_volume));
     }

@@ -739,7 +739,99 @@ fn external_members_get_leases_config_and_template() {
     for wrong in [json!([]), json!(["fd00::1"])] {
         assert_eq!(
             Spec::problems(&with(&[(FIELD, wrong)])),
-            [SpecError::Addresses]
+            [SpecError::Addresses {
+                field: "spec.externallyManagedMemberAddresses"
+            }]
+        );
+    }
+}
+
+/// Returns the rendered objects for two externally managed members.
+fn external_objects(field: &str, value: Value) -> Value {
+    let spec = spec(&[
+        (field, value),
+        ("/spec/replicas", json!(2)),
+        ("/metadata/name", json!("e")),
+    ]);
+    let objects = render(&spec, &HostPaths::default(), objects);
+    let runtime = objects.runtime.unwrap();
+    json!({
+        "services": runtime.services.is_some(),
+        "leases": runtime.member_leases,
+        "file": objects.config_map.data.unwrap()["etcd.conf.yaml"],
+        "set": objects.stateful_set.unwrap(),
+    })
+}
+
+const EXTERNAL_MEMBERS: &str = "/spec/etcd/externallyManagedMembers";
+
+#[test]
+fn both_fields_for_external_members_render_the_same_objects() {
+    let addresses = json!(["10.0.0.1", "10.0.0.2"]);
+    // Go serializes the empty struct.
+    let members = json!({ "addresses": addresses, "endpointsDiscovery": {} });
+    assert_eq!(
+        external_objects(EXTERNAL_MEMBERS, members),
+        external_objects("/spec/externallyManagedMemberAddresses", addresses)
+    );
+
+    let field = "spec.etcd.externallyManagedMembers";
+    assert_eq!(
+        Spec::problems(&with(&[(EXTERNAL_MEMBERS, json!({}))])),
+        [SpecError::Addresses { field }]
+    );
+}
+
+#[test]
+fn endpoints_file_is_mounted_and_replaces_the_addresses_in_the_configuration() {
+    let members = |path: &str| {
+        let discovery =
+            json!({ "endpointsFilePath": path, "refreshEnabled": true, "refreshInterval": "90s" });
+        json!({ "addresses": ["10.0.0.1", "10.0.0.2"], "endpointsDiscovery": discovery })
+    };
+    let objects = external_objects(EXTERNAL_MEMBERS, members("/var/lib/etcd/nodes"));
+    assert_eq!(objects["leases"][1]["metadata"]["name"], "e-10.0.0.2");
+
+    let file = objects["file"].as_str().unwrap();
+    assert!(
+        file.contains("initial-cluster: e-local=http://localhost:2380\n"),
+        "{file}"
+    );
+    assert!(
+        file.contains("e-local:\n  - http://localhost:2379\n"),
+        "{file}"
+    );
+    assert!(!file.contains("10.0.0."), "{file}");
+
+    let pod = &objects["set"]["spec"]["template"]["spec"];
+    let sidecar = &pod["containers"][1];
+    let host_path = json!({ "path": "/var/lib/etcd", "type": "DirectoryOrCreate" });
+    for (list, item) in [
+        (
+            &pod["volumes"],
+            json!({ "name": "endpoints-file", "hostPath": host_path }),
+        ),
+        (
+            &sidecar["volumeMounts"],
+            json!({ "name": "endpoints-file", "mountPath": "/var/etcd/endpoints" }),
+        ),
+        (
+            &sidecar["env"],
+            json!({ "name": "ENDPOINTS", "value": "/var/etcd/endpoints/nodes" }),
+        ),
+        (&sidecar["args"], json!("--enable-endpoints-refresh=true")),
+        (
+            &sidecar["args"],
+            json!("--endpoints-refresh-interval=1m30s"),
+        ),
+    ] {
+        assert!(list.as_array().unwrap().contains(&item), "{item} in {list}");
+    }
+
+    for path in ["nodes", "/"] {
+        assert_eq!(
+            Spec::problems(&with(&[(EXTERNAL_MEMBERS, members(path))])),
+            [SpecError::EndpointsFilePath]
         );
     }
 }

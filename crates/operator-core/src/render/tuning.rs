@@ -5,7 +5,7 @@ mod settings;
 use std::collections::BTreeMap;
 
 use druid_etcd_format::settings::Scalar;
-use druid_upgrade::config_keys;
+use druid_upgrade::settings::spelling;
 use serde_json::Value;
 
 use self::settings::{ELECTION_TIMEOUT, HEARTBEAT_INTERVAL, SETTINGS, owner};
@@ -38,7 +38,7 @@ impl Tuning {
     fn set(&mut self, key: &str, value: &Value) -> Result<(), SpecError> {
         let setting = SETTINGS
             .iter()
-            .find(|(name, _)| *name == config_keys::stable_name(key));
+            .find(|(name, _)| *name == spelling::stable_name(key));
         let (name, kind) = setting.ok_or_else(|| refuse_key(key))?;
         let parsed = kind.parse(value).ok_or_else(|| SpecError::ConfigValue {
             key: name,
@@ -67,12 +67,12 @@ impl Tuning {
 }
 
 fn refuse_key(key: &str) -> SpecError {
-    let name = config_keys::stable_name(key);
+    let name = spelling::stable_name(key);
     let key = key.to_owned();
     if let Some(field) = owner(name) {
         return SpecError::ConfigKeyReserved { key, field };
     }
-    if config_keys::is_known(name) {
+    if spelling::is_known_key(name) {
         return SpecError::ConfigKeyNotTunable { key };
     }
     let lowercase = name.to_lowercase();
@@ -90,6 +90,7 @@ fn refuse_key(key: &str) -> SpecError {
 mod tests {
     use druid_etcd_format::settings::translate;
     use druid_upgrade::etcd::version::Minor;
+    use druid_upgrade::settings::Origin;
     use serde_json::json;
 
     use super::*;
@@ -193,7 +194,8 @@ mod tests {
                 "{name}"
             );
             assert!(
-                (5..=7).all(|it| config_keys::translate(name, Minor::new(3, it)).is_some()),
+                (5..=7)
+                    .all(|it| spelling::translate(Origin::File, name, Minor::new(3, it)).is_some()),
                 "{name}"
             );
         }

@@ -412,11 +412,7 @@ impl Facts<'_> {
 
 fn skip_reason(etcd: &Etcd, upgrade: &UpgradeStatus) -> Option<&'static str> {
     let annotated = |name| etcd.annotations().contains_key(name);
-    let external = etcd
-        .spec
-        .externally_managed_member_addresses
-        .as_ref()
-        .is_some_and(|it| !it.is_empty());
+    let external = etcd.spec.external_addresses().is_some();
     let reasons = [
         (
             etcd.metadata.deletion_timestamp.is_some(),

@@ -44,7 +44,8 @@ impl ProtectedEtcd {
             deleting: !metadata["deletionTimestamp"].is_null(),
             protection_disabled: annotated(names::DISABLE_PROTECTION),
             runtime_components_disabled: annotated(names::DISABLE_RUNTIME_COMPONENTS)
-                || etcd["spec"]["externallyManagedMemberAddresses"].is_array(),
+                || etcd["spec"]["externallyManagedMemberAddresses"].is_array()
+                || etcd["spec"]["etcd"]["externallyManagedMembers"].is_object(),
             work: work(&etcd["status"]),
         }
     }

@@ -124,7 +124,7 @@ impl Initializer {
             cluster: MembershipStatus::NotYet,
             peer_history: PeerHistory::NotYet,
             peer_data: None,
-            is_multi_member: config.file.several(),
+            is_multi_member: self.is_multi_member(config).await,
             origin: match config.file.origin() {
                 Origin::New if self.bootstrap.is_some() => Origin::SourceStore,
                 origin @ (Origin::New | Origin::Existing | Origin::SourceStore) => origin,
@@ -136,6 +136,16 @@ impl Initializer {
             data_policy: lease.data_policy,
             inherited_data,
         })
+    }
+
+    /// An outdated endpoints file must not make a member restore the backup of a cluster that still runs, so the members in
+    /// its data count too.
+    async fn is_multi_member(&self, config: &MemberConfig) -> bool {
+        if config.file.several() || !config.file.is_discovered() {
+            return config.file.several();
+        }
+        let files = self.data.member_files().await;
+        files.is_ok_and(|files| files.database.members().len() > 1)
     }
 
     fn log_and_count(&self, decision: &Decision, inputs: &StartInputs, took: Duration) {

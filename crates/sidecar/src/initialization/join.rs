@@ -33,9 +33,14 @@ const JOIN_RETRY_DELAYS: [Duration; 6] = [
 ];
 
 pub(super) fn addresses(config: &MemberConfig, shared: Option<&Shared>) -> Addresses {
+    let configured = config.file.all_client_urls();
+    let mut additional = shared.map_or_default(Shared::client_urls);
+    if config.file.is_discovered() {
+        additional.extend_from_slice(&configured);
+    }
     Addresses {
-        foreign: shared.map_or_default(Shared::client_urls),
-        configured: config.file.all_client_urls(),
+        additional,
+        configured,
     }
 }
 

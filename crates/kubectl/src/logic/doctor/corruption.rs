@@ -57,8 +57,7 @@ impl CorruptionInputs<'_> {
         let members = usize::try_from(self.report.replicas).unwrap_or(0);
         let has_intact_quorum = is_majority(members.saturating_sub(corrupt.len()), members);
 
-        let addresses = self.etcd.spec.externally_managed_member_addresses.as_ref();
-        let is_external = addresses.is_some_and(|addresses| !addresses.is_empty());
+        let is_external = self.etcd.spec.external_addresses().is_some();
 
         match (has_intact_quorum, is_external) {
             (true, false) => Repair::Replace(corrupt),
