@@ -1,5 +1,7 @@
 //! Tests of the sidecar, `start-etcd` and real etcd with TLS on all connections, as the operator configures it.
 
+mod version_1;
+
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

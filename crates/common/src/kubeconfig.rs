@@ -3,6 +3,7 @@
 
 mod proxy;
 mod route;
+mod tls;
 
 use std::error::Error;
 use std::iter::successors;

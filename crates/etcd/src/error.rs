@@ -8,12 +8,14 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tonic::{Code, Status};
 
+use druid_common::web::certificates;
+
 use super::Endpoint;
 use crate::relayed_text::{self, REJECTED_CLIENT, UNTRUSTED_SERVER};
 
 const LEARNER: &str = "rpc not supported for learner";
 const HANDSHAKE_EOF: &str = "tls handshake eof";
-const HANDSHAKE_TIMEOUT: &str = "TLS handshake timeout";
+pub(crate) const HANDSHAKE_TIMEOUT: &str = "TLS handshake timeout";
 /// hyper's message if an HTTP/1 server sends data before the request. hyper has no predicate for this error.
 const UNEXPECTED_MESSAGE: &str = "received unexpected message from connection";
 /// etcd opens its client port at its start, but responds only once it has joined a quorum.
@@ -350,6 +352,10 @@ fn tls_advice(error: &rustls::Error) -> TlsFailure {
             "use one of those names in the endpoint"
         } else if matches!(why, ExpiredContext { .. } | NotValidYetContext { .. }) {
             "renew the certificate, or correct the clock"
+        } else if certificates::is_authority(error) {
+            certificates::SERVER_IS_CA
+        } else if *why == rustls::CertificateError::BadSignature {
+            "--cacert must name its CA, and an RSA key must have at least 2048 bits"
         } else {
             "--cacert must name its CA"
         };

@@ -295,16 +295,25 @@ impl Http {
     }
 }
 
-/// Parses the quota. A negative value disables it.
 pub(super) fn quota_of(metrics: &[u8]) -> Option<u64> {
-    const QUOTA: &str = "etcd_server_quota_backend_bytes";
-    let bytes = metric(metrics, QUOTA)?;
-    let none = gauge(metrics, QUOTA).is_some_and(|it| it < 0.0);
-    Some(match bytes {
-        _ if none => u64::MAX,
-        0 => DEFAULT_QUOTA,
-        bytes => bytes,
-    })
+    let bytes = gauge(metrics, "etcd_server_quota_backend_bytes")?;
+    Some(effective_quota((bytes >= 0.0).then(|| whole_number(bytes))))
+}
+
+/// Interprets `--quota-backend-bytes`. `None` is a negative value, which disables the quota.
+pub(super) fn effective_quota(setting: Option<u64>) -> u64 {
+    match setting {
+        None => u64::MAX,
+        Some(0) => DEFAULT_QUOTA,
+        Some(bytes) => bytes,
+    }
+}
+
+/// Returns the member whose metrics these are.
+pub(super) fn member_of(metrics: &[u8]) -> Option<MemberId> {
+    let text = String::from_utf8_lossy(metrics);
+    let (_, rest) = text.split_once("etcd_server_id{server_id=\"")?;
+    MemberId::from_hex(rest.split_once('"')?.0)
 }
 
 /// Parses the active peers. A peer has no series before its first contact, and its value can exceed 1.

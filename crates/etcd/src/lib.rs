@@ -43,9 +43,10 @@ use druid_sidecar_core::auth::{AuthStep, Password, ROOT};
 use druid_upgrade::etcd::cluster::{Alarm, Answered, Switch};
 use druid_upgrade::etcd::member::MemberId;
 use druid_upgrade::etcd::version::Minor;
+use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::sync::OnceCell;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Uri};
 use tonic::{Response, Status, Streaming};
 
 pub use endpoint::{Endpoint, ParseEndpointError};
@@ -53,6 +54,7 @@ pub use error::{Error, Kind, TlsFailure};
 pub use http::{Compactions, Http};
 pub use login::Login;
 use login::Token;
+use tls::TlsConnector;
 pub use tls::{Pem, Tls, TlsConfig, TlsError};
 pub use types::{Cas, HashKv, Keys, Kv, Member, MemberStatus, Range, RangeOptions};
 pub use watch::{Event, Watch};
@@ -98,6 +100,8 @@ pub struct Client {
     quota: Arc<OnceCell<Option<u64>>>,
     /// Whether TLS is used without a client certificate.
     lacks_certificate: bool,
+    /// Whether the member's status is read over gRPC alone if its HTTP routes do not respond.
+    is_http_optional: bool,
     hasher: Option<Arc<hashing::Hasher>>,
     last_origin: origin::LastSearch,
 }
@@ -140,6 +144,7 @@ impl Client {
             quota: Arc::default(),
             hasher: None,
             last_origin: Arc::default(),
+            is_http_optional: false,
             lacks_certificate: tls.is_some_and(|tls| !tls.has_certificate),
         })
     }
@@ -460,6 +465,7 @@ impl Client {
             db_size: answer.db_size.try_into().unwrap_or_default(),
             db_size_in_use: answer.db_size_in_use.try_into().unwrap_or_default(),
             storage_version: answer.storage_version.parse().ok(),
+            quota: answer.db_size_quota,
             downgrade: answer
                 .downgrade_info
                 .filter(|job| job.enabled)
@@ -882,30 +888,38 @@ fn lazy_channel(
     tls: Option<&TlsConfig>,
     window_bytes: u32,
 ) -> Result<Channel, Error> {
-    let failed = |kind| Error {
+    let invalid = |error: ::http::uri::InvalidUri| Error {
         call: "connect",
         endpoint: endpoint.clone(),
-        kind,
+        kind: Kind::Refused(error.to_string()),
     };
+    let origin: Uri = endpoint.origin().parse().map_err(invalid)?;
 
-    let mut transport = Channel::from_shared(endpoint.origin())
-        .map_err(|error| failed(Kind::Refused(error.to_string())))?
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
+    // The connector adds TLS, which tonic would otherwise add again for an `https` URL.
+    let plain_url = endpoint.origin().replacen("https://", "http://", 1);
+    let transport = Channel::from_shared(plain_url)
+        .map_err(invalid)?
+        .origin(origin.clone())
         .initial_stream_window_size(window_bytes)
         // A full snapshot, a hash and two reads of the origin can each fill the window of a paused snapshot stream.
         .initial_connection_window_size(5 * window_bytes)
         .http2_keep_alive_interval(KEEP_ALIVE);
-    if let (true, Some(tls)) = (endpoint.is_tls(), tls) {
-        let config = tls.grpc.clone().timeout(CONNECT_TIMEOUT);
-        transport = transport
-            .tls_config_with_verifier(config, Arc::clone(&tls.trust))
-            .map_err(|error| failed(error::of_transport(&error)))?;
-    }
 
-    Ok(match endpoint.socket() {
-        Some(path) => transport.connect_with_connector_lazy(UnixConnector(path.into())),
-        None => transport.connect_lazy(),
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+
+    let socket = endpoint.socket().map(|path| UnixConnector(path.into()));
+    Ok(match (socket, tls.filter(|_| endpoint.is_tls())) {
+        (None, None) => transport.connect_with_connector_lazy(tcp),
+        (None, Some(tls)) => {
+            transport.connect_with_connector_lazy(TlsConnector::new(tcp, origin, tls))
+        }
+        (Some(socket), None) => transport.connect_with_connector_lazy(socket),
+        (Some(socket), Some(tls)) => {
+            transport.connect_with_connector_lazy(TlsConnector::new(socket, origin, tls))
+        }
     })
 }
 

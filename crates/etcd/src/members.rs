@@ -26,7 +26,7 @@ pub struct ConnectionArgs {
     key: Option<PathBuf>,
     /// HTTP URLs of the members, in the order of --endpoints. Default: the same as --endpoints
     ///
-    /// Required if the members set `listen-client-http-urls`, because their client URLs then serve only gRPC.
+    /// Set it if the members set `listen-client-http-urls`, because their client URLs then serve only gRPC.
     #[arg(long, value_delimiter = ',', value_name = "URL", value_parser = Endpoint::url_or_socket)]
     http_endpoints: Vec<Endpoint>,
     /// Timeout for each request to a member
@@ -95,6 +95,16 @@ impl Members {
             members.push((endpoint.as_str().into(), client));
         }
         Ok(Self(members))
+    }
+
+    /// Queries a member over gRPC alone if its HTTP routes do not respond, as in k3s and RKE2. Its status then has no
+    /// active peers, and may lack the cluster version and the quota.
+    #[must_use]
+    pub fn with_optional_http(mut self) -> Self {
+        for (_, client) in &mut self.0 {
+            client.is_http_optional = true;
+        }
+        self
     }
 
     /// Returns the cluster state by member name, or `None` if no endpoints were specified.

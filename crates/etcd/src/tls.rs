@@ -1,13 +1,15 @@
 //! Loads the TLS configuration of the etcd client.
 
+mod connector;
+
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use druid_common::web::certificates::{self, Unreadable, certificates};
-use rustls::client::danger::ServerCertVerifier;
+use druid_common::web::certificates::{self, Unreadable, Unusable, certificates};
 use thiserror::Error;
-use tonic::transport::{ClientTlsConfig, Identity};
+
+pub(crate) use connector::TlsConnector;
 
 /// The paths from the TLS flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,8 +25,8 @@ pub struct Tls {
 /// Parsed certificates, for both gRPC and HTTP.
 #[derive(Clone)]
 pub struct TlsConfig {
-    pub(super) grpc: ClientTlsConfig,
-    pub(super) trust: Arc<dyn ServerCertVerifier>,
+    /// The same as `http`, but it negotiates HTTP/2.
+    grpc: Arc<rustls::ClientConfig>,
     pub(super) http: Arc<rustls::ClientConfig>,
     pub(super) has_certificate: bool,
     /// The name to verify in server certificates, if it differs from the endpoint's host.
@@ -60,9 +62,10 @@ pub enum TlsError {
     },
     #[error("{what}: {why}")]
     Parse { what: String, why: Unreadable },
-    /// The certificate does not match the key, or no crypto provider is available.
     #[error("the client certificate and its key cannot be used: {0}")]
-    Unusable(#[from] rustls::Error),
+    Unusable(#[from] Unusable),
+    #[error("the CA cannot be used: {0}")]
+    Trust(#[from] rustls::Error),
 }
 
 impl fmt::Debug for TlsConfig {
@@ -130,20 +133,19 @@ impl TlsConfig {
         let http = rustls::ClientConfig::builder_with_provider(certificates::provider())
             .with_safe_default_protocol_versions()?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::clone(&trust));
-        let mut grpc = ClientTlsConfig::new();
+            .with_custom_certificate_verifier(trust);
         let http = if let Some(((cert_name, cert), (key_name, key))) = pem.pair {
             let chain = certificates(cert).map_err(parse(cert_name))?;
             let private = certificates::key(key).map_err(parse(key_name))?;
-            let [cert, key] = [cert, key].map(certificates::lines);
-            grpc = grpc.identity(Identity::from_pem(cert, key));
-            http.with_client_auth_cert(chain, private)?
+            http.with_client_cert_resolver(certificates::identity(chain, private)?)
         } else {
             http.with_no_client_auth()
         };
+
+        let mut grpc = http.clone();
+        grpc.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self {
-            grpc,
-            trust,
+            grpc: Arc::new(grpc),
             http: Arc::new(http),
             has_certificate: pem.pair.is_some(),
             server_name: None,
@@ -154,7 +156,6 @@ impl TlsConfig {
     #[must_use]
     pub fn for_server(&self, name: &str) -> Self {
         Self {
-            grpc: self.grpc.clone().domain_name(name),
             server_name: Some(name.to_owned()),
             ..self.clone()
         }

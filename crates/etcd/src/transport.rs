@@ -1,17 +1,18 @@
 //! One interface to a member, whatever the route. [`Client`] executes a [`Call`] itself. The operator's relay sends
 //! the call to the member's sidecar, which executes it with its own [`Client`].
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use druid_etcd_format::call::{Call, RAFT_ENTRIES};
 use druid_upgrade::etcd::cluster::{Alarm, Answer, Status, Switch};
 use druid_upgrade::etcd::member::MemberId;
-use druid_upgrade::etcd::version::Version;
+use druid_upgrade::etcd::version::{Minor, Version};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::http::{active_peers_of, quota_of};
+use super::http::{active_peers_of, effective_quota, member_of, quota_of};
 use super::{
     Client, Compactions, Endpoint, Error, HashKv, Kind, Member, MemberStatus, relayed_text,
 };
@@ -215,8 +216,7 @@ async fn full_status(client: &Client, deadline: Duration) -> StatusReply {
         client.http().metrics(deadline),
     );
     let (status, versions) = match (status, versions) {
-        (Ok(status), Ok(versions)) => (status, versions),
-        (Ok(_), Err(error)) => return StatusReply::failed(&error, http_hint(&error)),
+        (Ok(status), versions) => (status, versions),
         // HTTP/2 usually reports a rejected client certificate as a closed connection.
         (Err(_), Err(error)) if matches!(error.kind, Kind::Tls(_)) => {
             return StatusReply::failed(&error, "");
@@ -227,11 +227,27 @@ async fn full_status(client: &Client, deadline: Duration) -> StatusReply {
         Ok(version) => version,
         Err(error) => return StatusReply::connected(Answer::Silent(error.to_string())),
     };
+
     let metrics = metrics.ok();
+    let http_member = metrics.as_deref().and_then(member_of);
+    let details = match versions {
+        // The HTTP routes may be missing, or those of another member.
+        _ if client.is_http_optional && (versions.is_err() || http_member != Some(status.id)) => {
+            details_over_grpc(client, &status, version, deadline).await
+        }
+        Ok(versions) => Details {
+            cluster_version: versions.cluster,
+            quota: metrics.as_deref().and_then(quota_of),
+            ready,
+            active_peers: metrics.as_deref().map(active_peers_of),
+        },
+        Err(error) => return StatusReply::failed(&error, http_hint(&error)),
+    };
+
     StatusReply::connected(Answer::Status(Status {
         id: status.id,
         version,
-        cluster_version: versions.cluster,
+        cluster_version: details.cluster_version,
         leader: status.leader,
         term: status.term,
         raft_index: status.raft_index,
@@ -239,14 +255,54 @@ async fn full_status(client: &Client, deadline: Duration) -> StatusReply {
         revision: status.revision,
         db_size: status.db_size,
         db_size_in_use: status.db_size_in_use,
-        quota: metrics.as_deref().and_then(quota_of),
+        quota: details.quota,
         storage_version: status.storage_version,
         downgrade: status.downgrade,
         learner: status.learner,
-        ready,
+        ready: details.ready,
         errors: status.errors,
-        active_peers: metrics.as_deref().map(active_peers_of),
+        active_peers: details.active_peers,
     }))
+}
+
+/// The part of a [`Status`] that usually comes from the HTTP routes.
+struct Details {
+    cluster_version: Option<Minor>,
+    quota: Option<u64>,
+    ready: Result<(), String>,
+    active_peers: Option<BTreeSet<MemberId>>,
+}
+
+async fn details_over_grpc(
+    client: &Client,
+    status: &MemberStatus,
+    version: Version,
+    deadline: Duration,
+) -> Details {
+    // Like `/readyz`, this requires a linearizable read. etcd checks the permission only after the quorum has responded.
+    let ready = match client.get(PROBE_KEY.as_bytes(), true, deadline).await {
+        Err(error) if !error.is_access_denied() => Err(error.to_string()),
+        Ok(_) | Err(_) => Ok(()),
+    };
+
+    // etcd validates a downgrade only from its cluster version. 3.4 has no such call.
+    let mut cluster_version = None;
+    if ready.is_ok() && version.minor >= Minor::new(3, 5) {
+        for candidate in [version.minor, version.minor.before()] {
+            if client.downgrade_job(candidate, deadline).await.is_ok() {
+                cluster_version = Some(candidate);
+                break;
+            }
+        }
+    }
+
+    let reports_quota = version.minor >= Minor::new(3, 6);
+    Details {
+        cluster_version,
+        quota: reports_quota.then(|| effective_quota(status.quota.try_into().ok())),
+        ready,
+        active_peers: None,
+    }
 }
 
 /// Without a leader, `/readyz` would block until the timeout, so its response is not awaited.

@@ -88,6 +88,8 @@ pub struct MemberStatus {
     pub db_size_in_use: u64,
     /// The minor version of the database format. Reported by 3.6 and later.
     pub(crate) storage_version: Option<Minor>,
+    /// `--quota-backend-bytes`. Reported by 3.6 and later.
+    pub(crate) quota: i64,
     /// The target of etcd's downgrade job, if one is running. Reported by 3.6 and later.
     pub downgrade: Option<Minor>,
     pub learner: bool,

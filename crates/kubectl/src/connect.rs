@@ -149,9 +149,10 @@ impl Connection {
         kubeconfig.current_context = Some(name);
         ApiRoute::from_kubeconfig(&kubeconfig).map_err(|error| match error {
             RouteError::Proxy(invalid) => KubectlError::Proxy(invalid),
-            RouteError::Kubeconfig(_) | RouteError::InvalidCa { .. } => {
-                KubectlError::Kubeconfig(error)
-            }
+            RouteError::Kubeconfig(_)
+            | RouteError::InvalidCa
+            | RouteError::InvalidPem { .. }
+            | RouteError::Identity(_) => KubectlError::Kubeconfig(error),
         })
     }
 }

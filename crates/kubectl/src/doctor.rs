@@ -13,6 +13,7 @@ use druid_operator_core::render::{
     CertificateReference, SecretReference, certificates, secret_references,
 };
 use druid_operator_core::status::Lookup;
+use druid_util::certificate::CertificateUsage;
 use futures_util::future::join_all;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
@@ -20,6 +21,7 @@ use kube::api::{Api, ListParams};
 
 use super::api::lookup;
 use super::args::DoctorArgs;
+use super::certificate_check::check_certificate;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::move_cluster::certificate_covers;
@@ -194,7 +196,10 @@ impl Cluster {
     }
 
     /// Reads each referenced Secret once. Returns the certificates that the pods mount, and the state of the Secrets.
-    async fn secrets(&self, etcd: &EtcdObject) -> (Vec<Certificate>, Vec<ReferencedSecret>) {
+    pub(super) async fn secrets(
+        &self,
+        etcd: &EtcdObject,
+    ) -> (Vec<Certificate>, Vec<ReferencedSecret>) {
         let Ok(applied) = etcd.applied() else {
             return (Vec::new(), Vec::new());
         };
@@ -212,10 +217,20 @@ impl Cluster {
             .map(async |name| (name, self.secret(name).await));
         let secrets: BTreeMap<_, _> = join_all(reads).await.into_iter().collect();
 
+        let found = |name: &str| match secrets.get(name)? {
+            Lookup::Found(secret) => Some(secret),
+            Lookup::Missing | Lookup::Unknown(_) => None,
+        };
+        let unusable = |place: &CertificateReference<'_>| {
+            let pods = applied.spec.pods.as_ref().ok()?;
+            let problem = check_certificate(place.secret, pods, found).err()?;
+            (place.of == CertificateUsage::Own).then(|| problem.to_string())
+        };
         let certificate = |place: &CertificateReference<'_>| Certificate {
             secret: place.secret.to_owned(),
             key: place.key.to_owned(),
             expires: secrets[place.secret].map(|secret| expiry(secret, place.key, place.of)),
+            unusable: unusable(place),
         };
         let state = |reference: &SecretReference| ReferencedSecret {
             reference: reference.clone(),

@@ -8,6 +8,7 @@
 mod api;
 mod args;
 mod backups;
+mod certificate_check;
 mod change;
 mod complete;
 mod connect;

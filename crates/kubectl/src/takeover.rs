@@ -43,6 +43,8 @@ pub(super) async fn run(cluster: &Cluster, args: &TakeoverArgs) -> Result<ExitCo
                 .warnings
                 .push(Finding::CertificateName { secret, host }.to_string());
         }
+        let (certificates, _) = cluster.at(&etcd.namespace).secrets(etcd).await;
+        takeover.check_certificates(&certificates);
         takeover
     });
     let all: Vec<_> = stream::iter(checks)

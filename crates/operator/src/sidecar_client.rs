@@ -383,6 +383,7 @@ fn unanswered(error: &HttpError) -> TaskFailure {
         }
         HttpError::Pem { .. }
         | HttpError::Read { .. }
+        | HttpError::Identity(_)
         | HttpError::Tls(_)
         | HttpError::Name { .. }
         | HttpError::Http(_) => TaskFailure::Request(error.to_string()),

@@ -1,8 +1,10 @@
-//! Reads the expiry date of X.509 certificates (RFC 5280, section 4.1). Verifying signatures and names is left to the
-//! TLS library.
+//! Reads the fields of X.509 certificates (RFC 5280, section 4.1) that the TLS library does not expose. Verifying
+//! signatures and names is left to that library.
 
-use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
-use der::{Decode as _, Header, SliceReader, Tag, TagNumber, Tagged as _};
+use std::ops::RangeInclusive;
+
+use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, UtcTime};
+use der::{Decode as _, Header, Reader as _, SliceReader, Tag, TagNumber, Tagged as _};
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
@@ -71,10 +73,69 @@ fn validity(certificate: &[u8]) -> der::Result<u64> {
     enter(&mut reader)?;
     // `notBefore`.
     AnyRef::decode(&mut reader)?;
-    let since = if Tag::peek(&reader)? == Tag::UtcTime {
-        UtcTime::decode(&mut reader)?.to_unix_duration()
+    unix_seconds(&mut reader)
+}
+
+/// A certificate of X.509 version 1, which has no extensions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Version1<'a> {
+    /// The bytes that the issuer has signed.
+    pub signed: &'a [u8],
+    pub signature: &'a [u8],
+    /// The content of the signature's `AlgorithmIdentifier`.
+    pub algorithm: &'a [u8],
+    /// The content of the issuer's `Name`.
+    pub issuer: &'a [u8],
+    /// In Unix seconds.
+    pub validity: RangeInclusive<u64>,
+    /// The complete `SubjectPublicKeyInfo`.
+    pub public_key: &'a [u8],
+}
+
+impl<'a> Version1<'a> {
+    /// Fails for any other version.
+    pub fn parse(certificate: &'a [u8]) -> Result<Self, NoCertificate> {
+        Self::read(certificate).map_err(NoCertificate)
+    }
+
+    fn read(certificate: &'a [u8]) -> der::Result<Self> {
+        let mut outer = SliceReader::new(certificate)?;
+        enter(&mut outer)?;
+        let signed = outer.tlv_bytes()?;
+        // The signed part repeats the algorithm.
+        AnyRef::decode(&mut outer)?;
+        let signature = BitStringRef::decode(&mut outer)?.raw_bytes();
+        outer.finish()?;
+
+        let mut reader = SliceReader::new(signed)?;
+        enter(&mut reader)?;
+        // Later versions have their number before the serial number.
+        AnyRef::decode(&mut reader)?.tag().assert_eq(Tag::Integer)?;
+        let algorithm = AnyRef::decode(&mut reader)?.value();
+        let issuer = AnyRef::decode(&mut reader)?.value();
+        enter(&mut reader)?;
+        let validity = unix_seconds(&mut reader)?..=unix_seconds(&mut reader)?;
+        // Skip the subject.
+        AnyRef::decode(&mut reader)?;
+        let public_key = reader.tlv_bytes()?;
+        reader.finish()?;
+
+        Ok(Self {
+            signed,
+            signature,
+            algorithm,
+            issuer,
+            validity,
+            public_key,
+        })
+    }
+}
+
+fn unix_seconds(reader: &mut SliceReader<'_>) -> der::Result<u64> {
+    let since = if Tag::peek(reader)? == Tag::UtcTime {
+        UtcTime::decode(reader)?.to_unix_duration()
     } else {
-        GeneralizedTime::decode(&mut reader)?.to_unix_duration()
+        GeneralizedTime::decode(reader)?.to_unix_duration()
     };
     Ok(since.as_secs())
 }
@@ -169,6 +230,7 @@ mod tests {
             }
             bytes.truncate(cut);
             let _ = not_after(&bytes);
+            let _ = Version1::parse(&bytes);
         }
     }
 }

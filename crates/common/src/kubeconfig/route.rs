@@ -3,6 +3,8 @@
 //! The default client of `kube` cannot set socket options, and thus notices a silent connection only when a watch times
 //! out. This module assembles the same layers around [`tcp_connector`], and around the proxy that kubectl would use.
 
+use std::sync::Arc;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderValue, Request, Response, Uri};
@@ -15,16 +17,16 @@ use hyper_util::rt::TokioExecutor;
 use kube::Config;
 use kube::client::retry::RetryPolicy;
 use kube::client::{Body, ClientBuilder, ConfigExt as _};
-use kube::config::{AuthInfo, Cluster, Context, Kubeconfig, KubeconfigError, LoadDataError};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
+use kube::config::{AuthInfo, Cluster, Context, Kubeconfig, KubeconfigError};
+use rustls::sign::SingleCertAndKey;
 use thiserror::Error;
 use tower::retry::RetryLayer;
 use tower::util::BoxService;
 use tower::{BoxError, Service, ServiceBuilder};
 
 use super::proxy::{InvalidProxy, Protocol, Proxy};
-use super::with_valid_token;
+use super::{tls, with_valid_token};
+use crate::web::certificates::{Unreadable, Unusable};
 use crate::web::tcp_connector;
 
 /// The layers of a client, from authentication to the connection.
@@ -34,8 +36,12 @@ pub type ApiService = BoxService<Request<Body>, Response<Incoming>, BoxError>;
 pub enum RouteError {
     #[error(transparent)]
     Kubeconfig(#[from] KubeconfigError),
-    #[error("the CA certificate is not valid {format}")]
-    InvalidCa { format: &'static str },
+    #[error("the CA certificate is not valid PEM")]
+    InvalidCa,
+    #[error("cannot use the {what}: {why}")]
+    InvalidPem { what: &'static str, why: Unreadable },
+    #[error("cannot use the client certificate: {0}")]
+    Identity(#[from] Unusable),
     #[error(transparent)]
     Proxy(#[from] InvalidProxy),
 }
@@ -43,8 +49,9 @@ pub enum RouteError {
 /// An API server, the credentials for it, and the proxy in between.
 #[derive(Clone)]
 pub struct ApiRoute {
-    /// Its `proxy_url` is not used.
+    /// Its `proxy_url` is not used, and it has no client certificate.
     pub config: Config,
+    identity: Option<Arc<SingleCertAndKey>>,
     proxy: Option<Proxy>,
 }
 
@@ -53,6 +60,7 @@ impl ApiRoute {
     pub fn in_cluster(config: Config) -> Self {
         Self {
             config,
+            identity: None,
             proxy: None,
         }
     }
@@ -73,11 +81,16 @@ impl ApiRoute {
         if let Some(namespace) = context.namespace.as_ref().filter(|it| !it.is_empty()) {
             config.default_namespace.clone_from(namespace);
         }
-        config.root_cert = certificate_authorities(cluster)?;
+        config.root_cert = tls::certificate_authorities(cluster)?;
         config.accept_invalid_certs = cluster.insecure_skip_tls_verify == Some(true);
         config.tls_server_name.clone_from(&cluster.tls_server_name);
         config.auth_info = user_of(kubeconfig, context, cluster)?;
-        Ok(Self { config, proxy })
+        let identity = tls::take_identity(&mut config.auth_info)?;
+        Ok(Self {
+            config,
+            identity,
+            proxy,
+        })
     }
 
     /// May run a credential plugin, and then blocks.
@@ -86,17 +99,18 @@ impl ApiRoute {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
 
         let config = with_valid_token(self.config)?;
+        let identity = self.identity.as_ref();
         let tcp = tcp_connector();
         let service = match self.proxy {
-            None => service(&config, tcp),
+            None => service(&config, identity, tcp),
             Some(proxy) => match proxy.protocol {
-                Protocol::Http => service(&config, tunnel(proxy, tcp)),
+                Protocol::Http => service(&config, identity, tunnel(proxy, tcp)),
                 // Like kubectl, this verifies the proxy with the TLS settings of the cluster.
                 Protocol::Https => {
-                    let tls = config.rustls_https_connector_with_connector(tcp)?;
-                    service(&config, tunnel(proxy, tls))
+                    let tls = tls::connector(&config, identity, tcp)?;
+                    service(&config, identity, tunnel(proxy, tls))
                 }
-                Protocol::Socks5 => service(&config, socks(proxy, tcp)),
+                Protocol::Socks5 => service(&config, identity, socks(proxy, tcp)),
             },
         };
         Ok(ClientBuilder::new(service?, config.default_namespace))
@@ -144,29 +158,6 @@ fn user_of(
     Ok(user)
 }
 
-/// Returns the certificates in DER, or `None` to trust the CAs of the system.
-fn certificate_authorities(cluster: &Cluster) -> Result<Option<Vec<Vec<u8>>>, RouteError> {
-    let pem = match (
-        &cluster.certificate_authority_data,
-        &cluster.certificate_authority,
-    ) {
-        (Some(data), _) => STANDARD
-            .decode(data)
-            .map_err(|_| RouteError::InvalidCa { format: "base64" })?,
-        (None, Some(path)) => std::fs::read(path).map_err(|error| {
-            KubeconfigError::LoadCertificateAuthority(LoadDataError::ReadFile(error, path.into()))
-        })?,
-        (None, None) => return Ok(None),
-    };
-
-    let certificates = CertificateDer::pem_slice_iter(&pem)
-        .map(|certificate| certificate.map(|der| der.to_vec()))
-        .collect::<Result<_, _>>();
-    certificates
-        .map(Some)
-        .map_err(|_| RouteError::InvalidCa { format: "PEM" })
-}
-
 fn tunnel<C>(proxy: Proxy, connector: C) -> Tunnel<C> {
     let tunnel = Tunnel::new(proxy.address, connector);
     let Some((user, password)) = proxy.login else {
@@ -189,7 +180,11 @@ fn socks<C>(proxy: Proxy, connector: C) -> SocksV5<C> {
     }
 }
 
-fn service<C>(config: &Config, connector: C) -> Result<ApiService, kube::Error>
+fn service<C>(
+    config: &Config,
+    identity: Option<&Arc<SingleCertAndKey>>,
+    connector: C,
+) -> Result<ApiService, kube::Error>
 where
     C: Service<Uri> + Clone + Send + Sync + 'static,
     C::Response: Connection + Read + Write + Send + Unpin + 'static,
@@ -198,7 +193,7 @@ where
 {
     let authentication = config.auth_layer()?;
 
-    let tls = config.rustls_https_connector_with_connector(connector)?;
+    let tls = tls::connector(config, identity, connector)?;
     let mut connector = TimeoutConnector::new(tls);
     connector.set_connect_timeout(config.connect_timeout);
     connector.set_read_timeout(config.read_timeout);

@@ -1,5 +1,7 @@
 //! Parses PEM certificates and keys, diagnoses common format mistakes, and verifies server certificates.
 
+mod identity;
+
 use std::sync::Arc;
 
 use druid_util::text::unmarked;
@@ -14,6 +16,8 @@ use rustls::{
     SignatureScheme,
 };
 use thiserror::Error;
+
+pub use identity::{SERVER_IS_CA, Unusable, check_server, identity};
 
 /// Why a file has no usable certificate or key. Messages never quote the file, which may contain a private key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -187,7 +191,7 @@ fn is_outside_validity_period(error: &rustls::Error) -> bool {
 
 /// Returns whether verification failed because the certificate is a CA. webpki has checked the encoding and the
 /// validity period by then.
-fn is_authority(error: &rustls::Error) -> bool {
+pub fn is_authority(error: &rustls::Error) -> bool {
     let rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(cause))) = error
     else {
         return false;

@@ -24,7 +24,7 @@ use rustls::pki_types::ServerName;
 use thiserror::Error;
 
 use crate::body_budget;
-use crate::web::certificates::{self, AlsoAccept, Unreadable, certificates};
+use crate::web::certificates::{self, AlsoAccept, Unreadable, Unusable, certificates};
 pub use tcp::tcp_connector;
 pub use unix::UnixConnector;
 
@@ -83,7 +83,8 @@ pub enum HttpError {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// The TLS provider is unusable, or the key does not match the certificate.
+    #[error("cannot use the client certificate: {0}")]
+    Identity(#[from] Unusable),
     #[error("invalid TLS configuration: {0}")]
     Tls(#[from] rustls::Error),
     #[error("invalid TLS server name {name:?}: {why}")]
@@ -146,7 +147,7 @@ impl Trust {
             Some((cert, key)) => {
                 let chain = certificates(cert).map_err(pem("the client certificate"))?;
                 let key = certificates::key(key).map_err(pem("the client key"))?;
-                config.with_client_auth_cert(chain, key)?
+                config.with_client_cert_resolver(certificates::identity(chain, key)?)
             }
         };
         if authorities.is_empty() {

@@ -6,6 +6,7 @@ mod connections;
 pub mod gzip;
 mod response_budget;
 pub mod tls;
+mod version_1;
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6};

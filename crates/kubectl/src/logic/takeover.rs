@@ -3,11 +3,13 @@
 use druid_operator_core::etcds::current_revision::is_on_delete;
 use druid_operator_core::etcds::pruning::Pruning;
 use druid_operator_core::render::Spec;
+use druid_operator_core::status::Lookup;
 use druid_upgrade::problem::Diagnostic;
 use druid_util::lines::Lines;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde::Serialize;
 
+use super::doctor::{Certificate, Finding};
 use super::etcd_object::EtcdObject;
 use super::move_cluster::busy;
 
@@ -22,6 +24,21 @@ pub struct Takeover {
 }
 
 impl Takeover {
+    /// A member that restarts with a certificate that druid cannot use does not start.
+    pub fn check_certificates(&mut self, certificates: &[Certificate]) {
+        for certificate in certificates {
+            let secret = certificate.secret.clone();
+            if let Some(why) = certificate.unusable.clone() {
+                let finding = Finding::CertificateUnusable { secret, why };
+                self.blockers.push(finding.to_string());
+            } else if let Lookup::Unknown(why) = &certificate.expires {
+                let key = &certificate.key;
+                self.warnings
+                    .push(format!("{key} in Secret {secret} was not checked: {why}"));
+            }
+        }
+    }
+
     /// Checks one Etcd. `sets` holds the StatefulSets of all Etcds.
     pub fn of(found: &EtcdObject, sets: &[StatefulSet]) -> Self {
         let (namespace, name) = found.key();

@@ -190,6 +190,7 @@ fn certificate(secret: &str, key: &str, expires: Timestamp) -> Certificate {
         secret: secret.to_owned(),
         key: key.to_owned(),
         expires: Lookup::Found(Some(expires)),
+        unusable: None,
     }
 }
 
@@ -1568,6 +1569,16 @@ fn a_rejected_recovery_shows_its_cause_and_is_not_advised_again() {
 }
 
 #[test]
+fn an_unusable_certificate_requires_action() {
+    let mut seen = healthy();
+    seen.certificates = vec![Certificate {
+        unusable: Some("the key is too short".to_owned()),
+        ..certificate("main-client", "tls.crt", Timestamp::MAX)
+    }];
+    assert_eq!(codes(&diagnose(&seen, now())), ["CertificateUnusable"]);
+}
+
+#[test]
 fn a_missing_certificate_name_requires_action() {
     let mut seen = healthy();
     seen.missing_name = Lookup::Found(("main-server".to_owned(), "main-client.shop".to_owned()));
@@ -1604,6 +1615,17 @@ fn only_the_start_problem_of_restored_objects_precedes_the_quorum_loss() {
 
         assert_eq!(codes(&diagnose(&inputs, now()))[0], first);
     }
+}
+
+#[test]
+fn the_start_problem_of_a_single_member_comes_first() {
+    let mut inputs = quorumless();
+    let etcd = inputs.etcd.etcd.as_mut().unwrap();
+    etcd.spec.replicas = druid_api::Int32(1);
+    etcd.status.as_mut().unwrap().conditions.as_mut().unwrap()[0].message =
+        format!("At least one member is not ready: main-0: {}", Wait::Shared);
+
+    assert_eq!(codes(&diagnose(&inputs, now()))[0], "MemberNotStarted");
 }
 
 #[test]

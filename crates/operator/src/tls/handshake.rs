@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_common::web::certificates::{certificates, key, provider};
+use druid_common::web::certificates::{certificates, identity, key, provider};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -24,7 +24,10 @@ impl Prober {
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(Bundle::parse(&ca.certificate)?.roots)
-            .with_client_auth_cert(certificates(&client.certificate)?, key(&client.key)?)?;
+            .with_client_cert_resolver(identity(
+                certificates(&client.certificate)?,
+                key(&client.key)?,
+            )?);
         config.resumption = rustls::client::Resumption::disabled();
         Ok(Self(Arc::new(config).into()))
     }

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use druid_util::certificate::Version1;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
@@ -11,11 +12,15 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 
 use super::certificate_error::CertificateError;
+use super::version_1;
 use crate::web::certificates::{self, Unreadable, certificates};
 
 /// Verifies client certificates against a CA bundle.
 #[derive(Clone, Debug)]
-pub(super) struct Clients(Arc<dyn ClientCertVerifier>);
+pub(super) struct Clients {
+    roots: Arc<RootCertStore>,
+    verifier: Arc<dyn ClientCertVerifier>,
+}
 
 impl Clients {
     pub(super) fn of(path: &Path, pem: &[u8]) -> Result<Self, CertificateError> {
@@ -28,9 +33,14 @@ impl Clients {
             let added = roots.add(authority);
             added.map_err(|_| parse(Unreadable::Damaged))?;
         }
-        let provider = certificates::provider();
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build();
-        verifier.map(Self).map_err(|_| parse(Unreadable::Damaged))
+        let roots = Arc::new(roots);
+        let verifier = WebPkiClientVerifier::builder_with_provider(
+            Arc::clone(&roots),
+            certificates::provider(),
+        )
+        .build()
+        .map_err(|_| parse(Unreadable::Damaged))?;
+        Ok(Self { roots, verifier })
     }
 
     /// Returns whether the presented certificate chain is trusted.
@@ -38,13 +48,16 @@ impl Clients {
         let Some([own, others @ ..]) = shown else {
             return false;
         };
-        let verified = self.0.verify_client_cert(own, others, UnixTime::now());
-        verified.is_ok()
+        let now = UnixTime::now();
+        match Version1::parse(own) {
+            Ok(own) => version_1::is_trusted(&own, &self.roots, now),
+            Err(_) => self.verifier.verify_client_cert(own, others, now).is_ok(),
+        }
     }
 
     /// Returns a handshake verifier that requests a certificate and checks only that the client holds its key.
     pub(super) fn asked(&self) -> Arc<dyn ClientCertVerifier> {
-        Arc::new(OptionalClientAuth(Arc::clone(&self.0)))
+        Arc::new(OptionalClientAuth(Arc::clone(&self.verifier)))
     }
 }
 
@@ -75,7 +88,10 @@ impl ClientCertVerifier for OptionalClientAuth {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls12_signature(message, cert, signature)
+        match Version1::parse(cert) {
+            Ok(cert) => version_1::verify_tls12_signature(message, &cert, signature),
+            Err(_) => self.0.verify_tls12_signature(message, cert, signature),
+        }
     }
 
     fn verify_tls13_signature(
@@ -84,7 +100,10 @@ impl ClientCertVerifier for OptionalClientAuth {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls13_signature(message, cert, signature)
+        match Version1::parse(cert) {
+            Ok(cert) => version_1::verify_tls13_signature(message, &cert, signature),
+            Err(_) => self.0.verify_tls13_signature(message, cert, signature),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

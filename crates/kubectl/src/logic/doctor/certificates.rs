@@ -1,4 +1,4 @@
-//! Certificate expiry checks.
+//! The findings about the certificates that the pods mount.
 
 use druid_api::Time;
 use druid_operator_core::status::Lookup;
@@ -17,6 +17,8 @@ pub struct Certificate {
     /// The earliest expiry in a certificate chain, or the latest in a CA bundle. `None`: the key holds no certificate.
     /// `Missing`: the Secret does not exist.
     pub expires: Lookup<Option<Timestamp>>,
+    /// Why druid cannot use the certificate, followed by the remedy.
+    pub unusable: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -47,6 +49,10 @@ impl Certificate {
     pub(super) fn finding(&self, now: Timestamp) -> Option<(Finding, EvidenceSource)> {
         let (secret, key) = (self.secret.clone(), self.key.clone());
         let how = EvidenceSource::Secret(secret.clone());
+        if let Some(why) = self.unusable.clone() {
+            return Some((Finding::CertificateUnusable { secret, why }, how));
+        }
+
         let finding = match &self.expires {
             Lookup::Unknown(_) => return None,
             Lookup::Missing => Finding::SecretMissing {

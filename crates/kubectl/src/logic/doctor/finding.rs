@@ -414,6 +414,9 @@ pub enum Finding {
         "the certificate in Secret {secret} is not valid for {host}, so snapshot tasks, restores and upgrades fail"
     )]
     CertificateName { secret: String, host: String },
+    /// The operator and the sidecars cannot use a certificate or its key.
+    #[error("druid cannot use the certificate in Secret {secret}: {why}")]
+    CertificateUnusable { secret: String, why: String },
     /// No pod is ready, so the client Service has no endpoint. etcd may still have a quorum.
     #[error("no pod is ready, so reads and writes fail")]
     NoPodReady,
@@ -597,6 +600,7 @@ impl Finding {
             Self::FieldsPruned(_) => "FieldsPruned",
             Self::CrdPrunesFields(_) => "CRDPrunesFields",
             Self::CertificateName { .. } => "CertificateName",
+            Self::CertificateUnusable { .. } => "CertificateUnusable",
             Self::NoPodReady => "NoPodReady",
             Self::ClusterShared(_) => "ClusterShared",
             Self::Deleting => "Deleting",
@@ -662,6 +666,7 @@ impl Finding {
             | Self::NoSpace
             | Self::CertificateExpired { .. }
             | Self::CertificateExpires { .. }
+            | Self::CertificateUnusable { .. }
             | Self::SecretMissing { .. }
             | Self::NoPodReady
             | Self::BackupNotRestorable(_)

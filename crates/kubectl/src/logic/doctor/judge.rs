@@ -859,10 +859,17 @@ impl Judge {
     }
 
     fn conclude(mut self, report: &mut Report, in_effect: &Etcd) {
+        // Only several members can get their quorum back by other means than a member's own remedy.
+        let mut findings = self.found.iter().map(|(finding, _)| finding);
+        let may_regain_quorum =
+            report.replicas > 1 && findings.any(|it| matches!(it, Finding::QuorumLost { .. }));
+
         self.found.sort_by_key(|(finding, _)| {
+            let is_cause = is_repairable_cause(finding)
+                || (matches!(finding, Finding::MemberNotStarted(_)) && !may_regain_quorum);
             // A stall is only the symptom of any other problem.
             let is_stall = matches!(finding, Finding::Stalled(_));
-            (!is_repairable_cause(finding), finding.severity(), is_stall)
+            (!is_cause, finding.severity(), is_stall)
         });
 
         let of = Target {
@@ -903,6 +910,7 @@ fn is_repairable_cause(finding: &Finding) -> bool {
     matches!(
         finding,
         Finding::CertificateExpired { .. }
+            | Finding::CertificateUnusable { .. }
             | Finding::SecretMissing { .. }
             | Finding::SidecarUnresponsive { .. }
     )

@@ -389,7 +389,7 @@ impl Target<'_> {
             ));
         } else {
             all.push(only(
-                "no data is known to be lost; if the members cannot be started, follow docs/runbooks/quorum-loss.md",
+                "if the members cannot be started, follow docs/runbooks/quorum-loss.md",
             ));
         }
         all
@@ -774,6 +774,7 @@ impl Finding {
             Self::Paused => vec![run("resume upgrades", of.druid("upgrade resume", ""))],
             Self::FieldsPruned(_) => vec![run("install druid's CRDs, then apply the manifest again", INSTALL_CRDS.to_owned())],
             Self::CrdPrunesFields(_) => vec![run("to use these fields, install druid's CRDs; gardenlet would revert that", INSTALL_CRDS.to_owned())],
+            Self::CertificateUnusable { .. } => vec![only("correct the Secret as described, before any member restarts")],
             Self::CertificateName { .. } => vec![only("issue the certificate again with that DNS name, in the same Secret")],
             Self::NoPodReady => vec![run("find the cause", of.describe(&format!("-l {}={}", names::PART_OF, of.name))), run("if the pods run, read the logs of their sidecars", of.sidecar_logs())],
             Self::ClusterShared(_) => vec![only(MOVE_REMEDY)],
