@@ -1,6 +1,8 @@
 //! Runs `druid preflight` against real etcd clusters that druid does not manage.
 
+mod grpc_only;
 mod idle;
+mod kubeadm;
 mod remedies;
 mod rollback;
 mod to_3_6;
@@ -15,7 +17,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use test_support::druid_binary;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
-use test_support::etcd::{Cluster, free_ports, http_get, keeps};
+use test_support::etcd::{Cluster, free_ports, keeps};
 use test_support::wait::until;
 
 const UP: &str = "3.5.27";
@@ -204,22 +206,6 @@ fn healthy_3_4_cluster_passes_and_each_fault_is_refused() {
     hung(&cluster, &all);
 }
 
-#[test]
-fn separate_http_listener_is_queried() {
-    let http = format!("http://127.0.0.1:{}", free_ports(1)[0]);
-    let flag = format!("--listen-client-http-urls={http}");
-    let mut cluster = Cluster::prepare(&[V3_4_34], "http", &[flag]);
-    cluster.spawn_all();
-    until("it is well", || {
-        http_get(&http, "/version").is_some_and(|it| it.contains("3.4.0"))
-    });
-    let url = cluster.endpoints();
-    assert!(ask(&url, UP, &[]).unknown().contains("--http-endpoints"));
-    ask(&url, UP, &["--http-endpoints", &http]).allowed();
-    let two = format!("{http},{http}");
-    assert_eq!(ask(&url, UP, &["--http-endpoints", &two]).exit, 64);
-}
-
 fn healthy(all: &str, url: &str) {
     let before = revision(url);
     let ran = ask(all, UP, &[]);
@@ -284,8 +270,7 @@ fn steps_and_configurations(all: &str) {
     let dir = tempfile::tempdir().unwrap();
     let good = write(&dir, "good.yaml", GOOD_CONFIG);
     ask(all, UP, &["--config", &good]).allowed();
-    let no_way_back = GOOD_CONFIG.replace("compatible: true", "compatible: false");
-    let bad = write(&dir, "bad.yaml", &no_way_back);
+    let bad = write(&dir, "bad.yaml", &GOOD_CONFIG.replace("zap", "capnslog"));
     ask(all, UP, &["--config", &bad]).refused_only("ConfigKeyUnsupported");
 
     let ran = preflight(&["--endpoints", all, "--to", UP, "--config", &bad]);
@@ -295,12 +280,9 @@ fn steps_and_configurations(all: &str) {
     );
     assert!(
         ran.stdout
-            .contains("ConfigKeyUnsupported: configuration key")
+            .contains("ConfigKeyUnsupported: setting `logger`")
     );
-    assert!(
-        ran.stdout
-            .contains("  remedy: set `next-cluster-version-compatible: true`")
-    );
+    assert!(ran.stdout.contains("  remedy: set `logger` to `zap`"));
 }
 
 fn endpoints(cluster: &Cluster, all: &str) {

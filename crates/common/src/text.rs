@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use serde_saphyr::{Budget, Error, Options};
+use serde_saphyr::{Budget, DuplicateKeyPolicy, Error, Options};
 
 use crate::clock;
 
@@ -69,7 +69,8 @@ fn yaml_as<T: DeserializeOwned>(text: &str, options: Options) -> Result<T, YamlE
     }
 }
 
-/// Parses any number of YAML or JSON documents. As for kubectl, `yes` is a boolean and `0644` is octal.
+/// Parses any number of YAML or JSON documents. As for kubectl, `yes` is a boolean, `0644` is octal, and
+/// the last of two equal keys counts.
 pub fn kubernetes_manifests(text: &str) -> Result<Vec<Value>, YamlError> {
     // A sequence of JSON values, as jq prints it, is not valid YAML.
     if let Ok(documents) = serde_json::Deserializer::from_str(text)
@@ -82,6 +83,7 @@ pub fn kubernetes_manifests(text: &str) -> Result<Vec<Value>, YamlError> {
     // The default limits suit a configuration file. Those for aliases stay, because an alias can multiply the input.
     let options = serde_saphyr::options! {
         legacy_octal_numbers: true,
+        duplicate_keys: DuplicateKeyPolicy::LastWins,
         budget: serde_saphyr::budget! {
             max_depth: MAX_MANIFEST_DEPTH,
             max_documents: usize::MAX,

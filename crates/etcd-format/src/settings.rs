@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use druid_upgrade::config_keys::{self, Spelling};
 use druid_upgrade::etcd::version::Minor;
+use druid_upgrade::settings::Origin;
+use druid_upgrade::settings::spelling::{self, Spelling};
 use serde::Serialize;
 
 /// An input to the member and cluster IDs.
@@ -117,7 +118,7 @@ pub fn translate(
     let mut keys = BTreeMap::new();
     let mut gates = Vec::new();
     for (name, value) in tuning {
-        match config_keys::translate(name, minor) {
+        match spelling::translate(Origin::File, name, minor) {
             Some(Spelling::Key(key)) => {
                 keys.insert(key, value.clone());
             }

@@ -10,13 +10,13 @@
 
 use std::collections::BTreeSet;
 
-use druid_upgrade::config_keys::{self, Config};
 use druid_upgrade::etcd::cluster::AlarmKind;
 use druid_upgrade::etcd::links::{Link, LinkState};
 use druid_upgrade::etcd::member::{MemberId, MemberName};
 use druid_upgrade::etcd::version::{self, Direction, Version};
 use druid_upgrade::problem::Diagnostic as _;
 use druid_upgrade::refusal::Refusal;
+use druid_upgrade::settings::{self, Setting, Value};
 use druid_upgrade::{Act, Halt, MemberProblem, Needs, Step, Wait, WaitReason};
 use jiff::Timestamp;
 
@@ -55,8 +55,13 @@ fn refused_step(from: &str, to: &str) -> Refusal {
 }
 
 fn refused_key() -> Refusal {
-    let config = Config([("debug".to_owned(), "true".to_owned())].into());
-    config_keys::evaluate(&config, OLD, NEW).refusals.remove(0)
+    let step = settings::Step {
+        from: OLD.minor,
+        to: NEW.minor,
+        has_peers: true,
+    };
+    let debug = Setting::key("debug", Value::Bool(true));
+    settings::evaluate(&[debug], step).refusals.remove(0)
 }
 
 fn refusals() -> Vec<Refusal> {
@@ -123,6 +128,9 @@ fn refusals() -> Vec<Refusal> {
         Refusal::UsersExist,
         Refusal::DowngradeInProgress { member: m1() },
         refused_key(),
+        Refusal::ForceNewCluster {
+            key: "--force-new-cluster".to_owned(),
+        },
         Refusal::ClusterVersionUnexpected {
             member: m1(),
             found: Some(OLD.minor),

@@ -14,17 +14,16 @@ use druid_etcd::etcdctl::{self, LoginArgs, SettingsError};
 use druid_etcd::members::{ConnectionArgs, Members, MembersError};
 use druid_etcd::observe;
 use druid_upgrade::auth::changes_password_format;
-use druid_upgrade::config_keys::{self, Config};
 use druid_upgrade::etcd::cluster::{Answered, ClusterState, Switch};
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::member_files::MemberFiles;
 use druid_upgrade::etcd::version::Version;
 use druid_upgrade::etcd::version_selector::VersionSelector;
-use druid_upgrade::preflight::{self, Preflight, PreflightRequest, PreflightVerdict};
+use druid_upgrade::preflight::{self, Preflight, PreflightVerdict};
 use druid_upgrade::{manual, member_files};
 use thiserror::Error;
 
-use config::{Process, Settings};
+use config::MemberSettings;
 use output::Report;
 
 const EXAMPLES: &str = "\
@@ -38,7 +37,7 @@ Examples:
       --endpoints https://etcd-0:2379,https://etcd-1:2379,https://etcd-2:2379 \\
       --cacert ca.crt --cert client.crt --key client.key --config etcd.yaml --output json
 
-  Check kubeadm's etcd for an upgrade to 3.6 (run on each control plane node, and add the TLS flags):
+  Check kubeadm's etcd for an upgrade to 3.6 (run before each node's turn, and add the TLS flags):
     druid preflight --to 3.6 \\
       --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \\
       --config /etc/kubernetes/manifests/etcd.yaml --data-dir /var/lib/etcd
@@ -66,8 +65,8 @@ pub struct Args {
     connection: ConnectionArgs,
     #[command(flatten)]
     login: LoginArgs,
-    /// The members' configuration file, pod or StatefulSet manifest, environment file or systemd unit. Its settings
-    /// are checked against both versions
+    /// The settings with which the next member will start: etcd's configuration file, a pod or StatefulSet manifest, an
+    /// environment file, a systemd unit, or a file with one flag per line
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Data directory of a member, which may be running; repeat for each member on this machine. It is checked for
@@ -109,10 +108,8 @@ enum UsageError {
 
 struct Inputs {
     members: Members,
-    /// The keys of `--config`, if it is etcd's configuration file.
-    config: Option<Config>,
-    /// The members' flags and variables, unless `--config` is etcd's configuration file.
-    process: Option<Process>,
+    /// The content of `--config`.
+    config: Option<MemberSettings>,
 }
 
 /// The result of one run of the checks.
@@ -187,15 +184,9 @@ fn read_inputs(args: &Args) -> Result<Inputs, UsageError> {
     }
     let (tls, login) = (etcdctl::tls(args.connection.tls()), args.login.login()?);
     let members = Members::with_credentials(&endpoints, &args.connection, &tls, login.as_ref())?;
-    let (config, process) = match args.config.as_deref().map(config::read).transpose()? {
-        Some(Settings::File(config)) => (Some(config), None),
-        Some(Settings::Process(process)) => (None, Some(process)),
-        None => (None, None),
-    };
     Ok(Inputs {
-        members,
-        config,
-        process,
+        members: members.with_optional_http(),
+        config: args.config.as_deref().map(config::read).transpose()?,
     })
 }
 
@@ -206,11 +197,7 @@ async fn run_checks(inputs: &Inputs, args: &Args) -> Checked {
     let timeout = args.connection.timeout;
     let (members, seen) = inputs.members.survey(timeout).await;
     let running: Vec<_> = seen.etcd.answers().map(|(_, it)| it.version).collect();
-    let request = PreflightRequest {
-        to: args.to.target_for(&running),
-        config: inputs.config.clone(),
-        allowed_mixed: None,
-    };
+    let to = args.to.target_for(&running);
 
     let is_slow = seen.etcd.database_bytes() >= Some(MIN_REPORTED_BYTES);
     let progress = |step| {
@@ -228,7 +215,7 @@ async fn run_checks(inputs: &Inputs, args: &Args) -> Checked {
     let crosses = |name| {
         seen.etcd
             .answers()
-            .any(|(member, it)| member == name && changes_password_format(it.version, request.to))
+            .any(|(member, it)| member == name && changes_password_format(it.version, to))
     };
     if let Some((_, client)) = members.iter().find(|it| crosses(&it.0)) {
         deep.has_users = Some(client.has_users(timeout).await);
@@ -236,31 +223,24 @@ async fn run_checks(inputs: &Inputs, args: &Args) -> Checked {
             deep.has_passwords = Some(observe::has_passwords(client, timeout).await);
         }
     }
-    let mut found = manual::evaluate(&request, &seen.etcd, &deep);
+    let settings = inputs.config.as_ref().map(|it| it.settings.as_slice());
+    let mut found = manual::evaluate(to, &seen.etcd, &deep, settings);
     found.unknowns.extend(unread);
     found
         .warnings
         .extend(preflight::raft_snapshot_warning(&saved));
-    if let Some(from) = found.from {
-        if request.config.is_none() {
-            found
-                .warnings
-                .extend(config_keys::unchecked_warning(from, request.to));
-        }
-        if let Some(process) = &inputs.process {
-            found.refusals.extend(process.refusals(from, request.to));
-            found.warnings.extend(process.warnings());
-        }
-        if member_files::are_required(from, request.to) {
-            found.warnings.extend(member_files::unchecked_warning(
-                request.to,
-                &seen.etcd,
-                &deep.files,
-            ));
-        }
+    found
+        .warnings
+        .extend(inputs.config.iter().flat_map(MemberSettings::warnings));
+    if found
+        .from
+        .is_some_and(|from| member_files::are_required(from, to))
+    {
+        let warning = member_files::unchecked_warning(to, &seen.etcd, &deep.files);
+        found.warnings.extend(warning);
     }
     Checked {
-        to: request.to,
+        to,
         cluster: seen.etcd,
         preflight: found,
     }
@@ -293,6 +273,3 @@ fn read_data_directories(
     }
     (files, unread)
 }
-
-#[cfg(test)]
-mod tests;

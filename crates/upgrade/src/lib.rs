@@ -44,14 +44,12 @@
 mod attempt;
 pub mod auth;
 mod completion;
-pub mod config_keys;
 mod connectivity;
 mod downgrade_job;
 pub mod etcd;
 mod evictions;
 #[doc(hidden)]
 pub mod examples;
-pub mod flags;
 mod health;
 pub mod manual;
 pub mod member_files;
@@ -62,6 +60,7 @@ pub mod preflight;
 pub mod problem;
 mod record;
 pub mod refusal;
+pub mod settings;
 #[cfg(test)]
 mod size_tests;
 mod snapshot;

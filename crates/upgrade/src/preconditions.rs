@@ -69,7 +69,6 @@ impl Round<'_> {
         let may_be_mixed = self.record.continues_unfinished_attempt();
         let request = PreflightRequest {
             to,
-            config: None,
             allowed_mixed: may_be_mixed.then_some((from, to)),
         };
 

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::auth;
-use crate::config_keys::{self, Config};
 use crate::etcd::cluster::{
     AlarmKind, Answer, Answered, ClusterState, ForcedSnapshots, Hashes, Listed, MAX_RAFT_LAG,
     PreflightReads, Status, Switch, Verifier,
@@ -21,8 +20,6 @@ use crate::{member_files, wal_replay};
 pub struct PreflightRequest {
     /// The target version. For a same-version update, the running version.
     pub to: Version,
-    /// The members' configuration file, if available.
-    pub config: Option<Config>,
     /// The two versions of an unfinished attempt. The members and the cluster version may be on either.
     pub allowed_mixed: Option<(Version, Version)>,
 }
@@ -118,12 +115,6 @@ pub fn evaluate(
     check_probe_write(reads, &mut found);
     check_verifier(direction, reads, &mut found);
     check_data_directories(request, from, etcd, reads, &mut found);
-    if let Some(config) = &request.config {
-        let keys = config_keys::evaluate(config, from, request.to);
-        found.refusals.extend(keys.refusals);
-        found.unknowns.extend(keys.unknowns);
-        found.warnings.extend(keys.warnings);
-    }
     if direction != Direction::Same {
         found.warnings.extend(version::advice(request.to));
     }

@@ -92,14 +92,17 @@ pub enum Refusal {
     UsersExist,
     #[error("{member} reports that etcd's downgrade job is enabled")]
     DowngradeInProgress { member: MemberName },
-    /// The configuration has a key that the target version rejects or silently ignores.
-    #[error("configuration key `{key}`: {why}")]
+    /// The target version does not start with a setting, or silently ignores it.
+    #[error("setting `{key}`: {why}")]
     ConfigKeyUnsupported {
+        /// The key, flag or variable, as it is written.
         key: String,
-        /// How the target version treats the key.
+        /// How the target version treats the setting.
         why: String,
         remedy: String,
     },
+    #[error("setting `{key}`: the restart would remove all other members from the cluster")]
+    ForceNewCluster { key: String },
     /// The cluster version differs from the members' minor version.
     #[error("{member} reports cluster version {}, but the members run {expected}", cluster_version_text(*found))]
     ClusterVersionUnexpected {
@@ -221,6 +224,7 @@ impl Refusal {
             | Self::AlarmActive { .. }
             | Self::QuotaHeadroom { .. }
             | Self::ConfigKeyUnsupported { .. }
+            | Self::ForceNewCluster { .. }
             | Self::ClusterVersionUnexpected { .. } => false,
         }
     }
@@ -245,6 +249,7 @@ impl Diagnostic for Refusal {
             Self::UsersExist => "UsersExist",
             Self::DowngradeInProgress { .. } => "DowngradeInProgress",
             Self::ConfigKeyUnsupported { .. } => "ConfigKeyUnsupported",
+            Self::ForceNewCluster { .. } => "ForceNewCluster",
             Self::ClusterVersionUnexpected { .. } => "ClusterVersionUnexpected",
             Self::SidecarCannotVerify => "SidecarCannotVerify",
             Self::ZombieMember { .. } => "ZombieMember",
@@ -320,8 +325,8 @@ impl Diagnostic for Refusal {
                     .to_owned()
             }
             Self::DowngradeInProgress { .. } => {
-                "cancel the job (`etcdctl downgrade cancel`, with etcdctl 3.6 or later) while every member \
-                 is running, and restart no member before that"
+                "wait a few seconds if a rollback has just finished; otherwise cancel the job (`etcdctl downgrade \
+                 cancel`, with etcdctl 3.6 or later) while every member is running, and restart no member before that"
                     .to_owned()
             }
             Self::DowngradeNotEnabled { to } => format!(
@@ -329,6 +334,7 @@ impl Diagnostic for Refusal {
                  for an Etcd, set spec.upgrade.version instead, and the operator enables the job"
             ),
             Self::ConfigKeyUnsupported { remedy, .. } => remedy.clone(),
+            Self::ForceNewCluster { key } => format!("remove `{key}` before this member restarts for any reason"),
             Self::ClusterVersionUnexpected { .. } => {
                 "wait until the leader has reached every member (it polls them every 4 s); a member \
                  that is down holds the cluster version back"
@@ -393,6 +399,7 @@ impl Diagnostic for Refusal {
             | Self::AuthEnabled
             | Self::UsersExist
             | Self::ConfigKeyUnsupported { .. }
+            | Self::ForceNewCluster { .. }
             | Self::SidecarCannotVerify => None,
         }
     }
@@ -403,6 +410,7 @@ impl Diagnostic for Refusal {
             Self::AlarmActive { .. }
                 | Self::HashMismatch { .. }
                 | Self::MemberDatabaseCorrupt { .. }
+                | Self::ForceNewCluster { .. }
         ) {
             Severity::Critical
         } else {

@@ -20,17 +20,8 @@ fn corrected_endpoints_and_configuration_are_allowed() {
 
     let dir = tempfile::tempdir().unwrap();
     let with_config = |text: &str| ask(&url, UP, &["--config", &write(&dir, "etcd.yaml", text)]);
-    for (good, bad) in [
-        ("logger: zap", "logger: capnslog"),
-        (
-            "next-cluster-version-compatible: true",
-            "next-cluster-version-compatible: false",
-        ),
-    ] {
-        let config = GOOD_CONFIG.replace(good, bad);
-        let output = with_config(&config);
-        let remedy = output.refused_only("ConfigKeyUnsupported")["remedy"].to_string();
-        let printed_line = remedy.split('`').nth(1).unwrap();
-        with_config(&config.replace(bad, printed_line)).allowed();
-    }
+    let output = with_config(&GOOD_CONFIG.replace("zap", "capnslog"));
+    let remedy = &output.refused_only("ConfigKeyUnsupported")["remedy"];
+    assert_eq!(remedy, "set `logger` to `zap`");
+    with_config(GOOD_CONFIG).allowed();
 }

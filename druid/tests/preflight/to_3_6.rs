@@ -219,7 +219,7 @@ fn kubeadm_flags_are_checked_and_a_wrong_directory_is_reported() {
     );
     assert_eq!(
         ran.refused_only("ConfigKeyUnsupported")["remedy"],
-        "set `InitialCorruptCheck` in `feature-gates` instead"
+        "remove `--experimental-initial-corrupt-check`, and add `InitialCorruptCheck=true` to `--feature-gates`"
     );
     assert!(
         ran.json["unknowns"]

@@ -87,7 +87,6 @@ async fn busy_cluster_is_comparable_and_not_reported_as_lagging() {
     }
     let ask = PreflightRequest {
         to: Version::new(3, 5, 27),
-        config: None,
         allowed_mixed: None,
     };
     let deadline = 5 * D;

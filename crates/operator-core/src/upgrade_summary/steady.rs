@@ -98,6 +98,7 @@ pub(super) fn refusal(refusal: &Refusal) -> String {
         | Refusal::UsersExist
         | Refusal::DowngradeInProgress { .. }
         | Refusal::ConfigKeyUnsupported { .. }
+        | Refusal::ForceNewCluster { .. }
         | Refusal::ClusterVersionUnexpected { .. }
         | Refusal::ZombieMember { .. }
         | Refusal::PromotionLost { .. }

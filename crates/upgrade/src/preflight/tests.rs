@@ -56,7 +56,6 @@ fn sized(members: u64, from: Version, to: Version) -> Scenario {
     Scenario {
         ask: PreflightRequest {
             to,
-            config: None,
             allowed_mixed: None,
         },
         etcd: ClusterState {
@@ -699,16 +698,6 @@ fn failed_probe_write_is_inconclusive() {
     allowed(&scenario);
     scenario.deep.write = Some(Answered::Unknown("no answer".to_owned()));
     unknown(&scenario);
-}
-
-#[test]
-fn configuration_is_part_of_the_preflight() {
-    let mut scenario = healthy(OLD, NEW);
-    scenario.ask.config = Some(Config::default());
-    only(&scenario, "ConfigKeyUnsupported");
-    assert_eq!(scenario.judge().warnings.len(), 2);
-    scenario.ask.to = Version::new(3, 4, 45);
-    allowed(&scenario);
 }
 
 #[test]

@@ -4,7 +4,6 @@ use serde_json::Value;
 
 use super::parse_error::ParseError;
 use super::process::Process;
-use super::scalar;
 
 pub(super) fn parse(documents: &[Value]) -> Result<Process, ParseError> {
     let listed = documents.iter().flat_map(|it| items(&it["items"]));
@@ -69,6 +68,14 @@ fn container(container: &Value, objects: &[&Value]) -> Process {
 fn data(config_map: &Value, prefix: &str) -> impl Iterator<Item = (String, String)> {
     let entries = config_map["data"].as_object().into_iter().flatten();
     entries.map(move |(name, value)| (format!("{prefix}{name}"), scalar(value)))
+}
+
+fn scalar(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Null => String::new(),
+        Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string(),
+    }
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

@@ -3,14 +3,18 @@
 use druid_common::text::YamlError;
 use thiserror::Error;
 
+const FORMATS: &str = "expected etcd's configuration file, a manifest, an environment file, a systemd unit or one flag per line";
+
 #[derive(Debug, PartialEq, Eq, Error)]
 pub(crate) enum ParseError {
-    #[error(transparent)]
+    #[error("{0}; {FORMATS}")]
     Yaml(#[from] YamlError),
-    #[error("the document is not a mapping")]
+    #[error("the document is not a mapping; {FORMATS}")]
     NotAMapping,
-    #[error("the file has several YAML documents")]
+    #[error("the file has several YAML documents; {FORMATS}")]
     SeveralDocuments,
+    #[error("the file has none of etcd's keys; {FORMATS}")]
+    NoKeys,
     #[error("the manifest has several containers, and none is named `etcd`")]
     NoEtcdContainer,
     #[error("the manifest has several containers named `etcd`, so pass one object at a time")]
@@ -19,6 +23,6 @@ pub(crate) enum ParseError {
     OverriddenByConfigFile,
     #[error("etcd's settings are in {location}, so pass its content")]
     SettingsElsewhere { location: String },
-    #[error("none of etcd's flags or ETCD_ variables is set")]
+    #[error("none of etcd's flags or ETCD_ variables is set; {FORMATS}")]
     NoSettings,
 }

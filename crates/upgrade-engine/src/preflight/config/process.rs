@@ -1,88 +1,67 @@
 //! The flags and environment variables of an etcd process, collected from command lines and shell scripts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use druid_upgrade::config_keys::{self, Config};
-use druid_upgrade::etcd::version::{Minor, Version};
-use druid_upgrade::flags;
-use druid_upgrade::refusal::Refusal;
+use druid_upgrade::settings::{Setting, Value, parse_arguments};
 
+use super::MemberSettings;
 use super::parse_error::ParseError;
 
 /// Bounds the expansion of variables that refer to each other.
 const MAX_WORDS: usize = 1000;
 
+const CONTAINER_RUNTIMES: [&str; 3] = ["docker", "nerdctl", "podman"];
+
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in super::super) struct Process {
-    pub(super) flags: Config,
+pub(super) struct Process {
+    flags: Vec<Setting>,
     /// All variables, including those that etcd does not read.
     pub(super) variables: BTreeMap<String, String>,
+    /// The variables that a script assigns without `export`.
+    shell_variables: BTreeSet<String>,
     /// Further sources of settings that could not be read.
     pub(super) unchecked: Vec<String>,
 }
 
 impl Process {
-    /// Returns the settings that work on `from`, and that `to` rejects or ignores.
-    pub(in super::super) fn refusals(&self, from: Version, to: Version) -> Vec<Refusal> {
-        // etcd ignores an unknown variable, as it does an unknown key in a file. Images and Kubernetes define `ETCD_`
-        // variables of their own, so only those that one of the versions reads are checked.
-        let is_key = |key: &str| has_key(from.minor, key) || has_key(to.minor, key);
-        let (keys, others) = self.settings().partition(|(key, _)| is_key(key));
-        let (keys, others) = (Config(keys), Config(others));
-        let mut found = config_keys::evaluate(&keys, from, to).refusals;
-        found.extend(flags::evaluate(&others, from, to));
-        found.retain_mut(|refusal| {
-            let Refusal::ConfigKeyUnsupported { key, why, .. } = refusal else {
-                return true;
-            };
-            if others.0.contains_key(key) {
-                *why = format!("etcd {} ignores this variable", to.minor);
-            }
-            *key = format!("ETCD_{}", key.to_uppercase().replace('-', "_"));
-            self.variables.contains_key(key)
-        });
-        found.extend(flags::evaluate(&self.flags, from, to));
-        found
-    }
-
-    pub(in super::super) fn warnings(&self) -> impl Iterator<Item = String> {
-        let sources = self.unchecked.iter();
-        sources.map(|it| {
-            format!("--config: {it} was not checked; pass its content with --config in another run")
-        })
-    }
-
-    /// Returns the variables by the name of their flag. etcd treats an empty variable as unset.
-    fn settings(&self) -> impl Iterator<Item = (String, String)> {
-        self.variables.iter().filter_map(|(name, value)| {
-            let key = name.strip_prefix("ETCD_").filter(|_| !value.is_empty())?;
-            Some((key.to_lowercase().replace('_', "-"), value.clone()))
-        })
-    }
-
     /// Fails unless these are etcd's effective settings, so that the flags of a wrapper never pass the check.
-    pub(super) fn require_effective(self) -> Result<Self, ParseError> {
-        let keys: Vec<_> = self
-            .settings()
-            .map(|(key, _)| key)
-            .chain(self.flags.0.keys().cloned())
-            .collect();
-        if keys.iter().any(|it| it == "config-file") {
+    pub(super) fn into_settings(self) -> Result<MemberSettings, ParseError> {
+        let mut settings = self.variable_settings();
+        settings.extend(self.flags);
+
+        let is_set = |setting: &&Setting| setting.value != Value::Text(String::new());
+        let mut set = settings.iter().filter(is_set);
+        if set.clone().any(|setting| setting.name == "config-file") {
             return Err(ParseError::OverriddenByConfigFile);
         }
-        let tables = (4..).map_while(|minor| config_keys::keys(Minor::new(3, minor)));
-        if tables
-            .flatten()
-            .any(|known| keys.iter().any(|it| it == known))
-        {
-            return Ok(self);
+
+        if !set.any(Setting::is_known) {
+            return Err(match self.unchecked.into_iter().next() {
+                Some(location) => ParseError::SettingsElsewhere { location },
+                None => ParseError::NoSettings,
+            });
         }
-        Err(match self.unchecked.first() {
-            Some(location) => ParseError::SettingsElsewhere {
-                location: location.clone(),
-            },
-            None => ParseError::NoSettings,
+        Ok(MemberSettings {
+            settings,
+            unchecked: self.unchecked,
         })
+    }
+
+    /// A script may export its variables in many ways. Only one that it passes as a flag is certainly its own, because etcd
+    /// does not start with both.
+    fn variable_settings(&self) -> Vec<Setting> {
+        let mut settings = Vec::new();
+        for (name, value) in &self.variables {
+            let Some(setting) = Setting::variable(name, value) else {
+                continue;
+            };
+
+            let is_also_flag = self.flags.iter().any(|flag| flag.name == setting.name);
+            if !(is_also_flag && self.shell_variables.contains(name)) {
+                settings.push(setting);
+            }
+        }
+        settings
     }
 
     /// Reads the command that starts etcd: directly, through a wrapper, or with `sh -c`.
@@ -98,20 +77,59 @@ impl Process {
             self.read_script(script);
             // The script may pass its arguments on with "$@".
             self.read_flags(rest.as_slice());
-        } else {
-            self.read_assignments(words);
-            self.read_flags(arguments_of_etcd(words).unwrap_or(words));
+            return;
         }
+
+        self.read_assignments(words);
+        match (arguments_of_etcd(words), words.first()) {
+            (Some(arguments), _) => self.read_flags(arguments),
+            (None, Some(wrapper)) if !wrapper.starts_with('-') => self.read_wrapper(wrapper, words),
+            // The image provides the program.
+            (None, _) => self.read_flags(words),
+        }
+    }
+
+    /// A wrapper may add settings, and may have flags of its own.
+    fn read_wrapper(&mut self, wrapper: &str, words: &[String]) {
+        self.unchecked.push(format!("the program {wrapper}"));
+        // These share flags such as `--name` with etcd.
+        if CONTAINER_RUNTIMES.contains(&program(wrapper)) {
+            return;
+        }
+
+        self.read_flags(words);
+        self.flags
+            .retain(|flag| flag.is_known() && flag.value != Value::StrayWord);
     }
 
     /// Reads every etcd command of a script, because any of its branches may run.
     pub(super) fn read_script(&mut self, script: &str) {
         for line in logical_lines(script) {
             for command in commands(&line) {
-                let words = split(command);
+                let words = split(&join_substitutions(command));
+                self.track_exports(&words);
                 self.read_assignments(&words);
-                self.read_flags(arguments_of_etcd(&words).unwrap_or_default());
+
+                let arguments = arguments_of_etcd(&words).unwrap_or_default();
+                let end = arguments.iter().position(|word| is_redirection(word));
+                self.read_flags(&arguments[..end.unwrap_or(arguments.len())]);
             }
+        }
+    }
+
+    fn track_exports(&mut self, command: &[String]) {
+        let names = command
+            .iter()
+            .map(|word| assignment(word).map_or(word.as_str(), |(name, _)| name));
+
+        match command.first().map(String::as_str) {
+            Some("export") => names.for_each(|name| _ = self.shell_variables.remove(name)),
+            Some("unset") => names.for_each(|name| _ = self.variables.remove(name)),
+            Some(_) if command.iter().all(|word| assignment(word).is_some()) => {
+                let new = names.filter(|name| !self.variables.contains_key(*name));
+                self.shell_variables.extend(new.map(str::to_owned));
+            }
+            Some(_) | None => {}
         }
     }
 
@@ -126,15 +144,19 @@ impl Process {
         let words = self.expand(words.iter().map(String::as_str));
         let mut is_value = false;
         for word in &words {
-            if let Some(name) = reference(word).filter(|_| !is_value) {
+            if !is_value && word.starts_with(['$', '`']) && word != "$@" {
+                // A substitution may contain a secret.
+                let source = reference(word).map_or_else(
+                    || "a substitution".to_owned(),
+                    |it| format!("the variable {it}"),
+                );
                 self.unchecked
-                    .push(format!("the variable {name} in etcd's command line"));
+                    .push(format!("{source} in etcd's command line"));
             }
-            is_value = word.starts_with('-') && !word.contains('=');
+            is_value = takes_next_word(word);
         }
         self.flags
-            .0
-            .extend(flags::parse(words.iter().map(String::as_str)).0);
+            .extend(parse_arguments(words.iter().map(String::as_str)));
     }
 
     /// Replaces each word that consists of a known variable with the words of its value.
@@ -150,8 +172,41 @@ impl Process {
     }
 }
 
-fn has_key(version: Minor, key: &str) -> bool {
-    config_keys::keys(version).is_some_and(|it| it.contains(key))
+fn takes_next_word(word: &str) -> bool {
+    parse_arguments([word, "$VALUE"])
+        .iter()
+        .any(|flag| flag.value == Value::Unknown && !word.contains('='))
+}
+
+fn is_redirection(word: &str) -> bool {
+    word.trim_start_matches(|it: char| it.is_ascii_digit())
+        .starts_with(['<', '>'])
+}
+
+/// Makes each command substitution part of a single word, so that its options are not taken for etcd's flags.
+fn join_substitutions(command: &str) -> String {
+    let (mut depth, mut is_in_backticks) = (0_usize, false);
+    let join = |next: char| {
+        match next {
+            '(' => depth += 1,
+            ')' => depth = depth.saturating_sub(1),
+            '`' => is_in_backticks = !is_in_backticks,
+            _ => {}
+        }
+        let is_inside = depth > 0 || is_in_backticks;
+        if is_inside && next.is_whitespace() {
+            '.'
+        } else {
+            next
+        }
+    };
+
+    // A parenthesis at the start opens a subshell.
+    command
+        .trim_start_matches([' ', '('])
+        .chars()
+        .map(join)
+        .collect()
 }
 
 fn program(word: &str) -> &str {
@@ -160,10 +215,19 @@ fn program(word: &str) -> &str {
 
 /// Returns the words after the program `etcd`. A flag's value, as in `--name etcd`, is not the program.
 fn arguments_of_etcd(words: &[String]) -> Option<&[String]> {
-    let mut before_flags = words
-        .iter()
-        .take_while(|it| !it.starts_with("--") || *it == "--");
-    let at = before_flags.position(|it| program(it) == "etcd" && !it.contains('='))?;
+    let is_etcd = |word: &str| program(word) == "etcd" && !word.contains(['=', ':']);
+    let is_flag = |word: &str| word.starts_with('-') && word != "--";
+
+    // The words of a container runtime come first, and may include an image named `etcd`.
+    let is_in_container = CONTAINER_RUNTIMES.contains(&program(words.first()?));
+    let at = if is_in_container {
+        let mut pairs = words.array_windows();
+        pairs.rposition(|[before, word]| is_etcd(word) && !is_flag(before))? + 1
+    } else {
+        let is_long_flag = |word: &str| is_flag(word) && word.starts_with("--");
+        let mut before_flags = words.iter().take_while(|word| !is_long_flag(word));
+        before_flags.position(|word| is_etcd(word))?
+    };
     words.get(at + 1..)
 }
 

@@ -1,0 +1,38 @@
+//! Parses a command line as etcd does.
+
+use super::catalog::{self, Type};
+use super::{Origin, Setting, Value};
+
+/// Returns the flags among `words`. Words before the first flag are the program, and a word that a variable provides may
+/// stand for any number of flags, so both are skipped.
+pub fn parse_arguments<'a>(words: impl IntoIterator<Item = &'a str>) -> Vec<Setting> {
+    let mut flags: Vec<Setting> = Vec::new();
+    let mut words = words.into_iter().filter(|word| *word != "--").peekable();
+
+    while let Some(word) = words.next() {
+        let Some(flag) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
+            if let Some(previous) = flags.last_mut()
+                && Value::from_word(word) != Value::Unknown
+            {
+                previous.value = Value::StrayWord;
+            }
+            continue;
+        };
+
+        let (name, value) = match flag.split_once('=') {
+            Some((name, value)) => (name, Some(value)),
+            None => match catalog::type_in_any_version(Origin::Flag, flag) {
+                // A boolean flag never takes the next word, and any other flag always does.
+                Some(Type::Bool | Type::Obsolete) => (flag, Some("true")),
+                Some(_) => (flag, words.next()),
+                None => (flag, words.next_if(|next| !next.starts_with('-'))),
+            },
+        };
+        flags.push(Setting {
+            origin: Origin::Flag,
+            name: name.to_owned(),
+            value: value.map_or(Value::Null, Value::from_word),
+        });
+    }
+    flags
+}
