@@ -904,18 +904,21 @@ fn now() -> i64 {
 }
 
 /// Secrets with certificates for clients: the server's and the clients' are the same one.
-fn secrets_of(cluster: &Cluster, namespace: &str, certificate: &str) {
+fn secrets_of(cluster: &Cluster, namespace: &str, params: &rcgen::CertificateParams) {
     let authority = Authority::new();
-    let secret = |name: &str, key: &str, pem: &str| {
+    let (certificate, key) = authority.sign(params);
+    let pair = json!({ "tls.crt": certificate, "tls.key": key });
+
+    let secret = |name: &str, data: &Value| {
         json!({
             "apiVersion": "v1", "kind": "Secret",
-            "metadata": { "name": name, "namespace": namespace }, "stringData": { key: pem },
+            "metadata": { "name": name, "namespace": namespace }, "stringData": data,
         })
     };
     cluster.apply(&[
-        secret("ca", "ca.crt", &authority.pem),
-        secret("server", "tls.crt", certificate),
-        secret("client", "tls.crt", certificate),
+        secret("ca", &json!({ "ca.crt": authority.pem })),
+        secret("server", &pair),
+        secret("client", &pair),
     ]);
 }
 
@@ -945,8 +948,8 @@ async fn doctor_exit_code_reflects_findings() {
     pods_of(&cluster, "doctor", 3);
     leases_of(&cluster, "doctor");
     store_secret_of(&cluster, "doctor");
-    let (valid, _) = Authority::new().issue(&["a".to_owned()]);
-    secrets_of(&cluster, "doctor", &valid);
+    let mut certificate = rcgen::CertificateParams::new(["a".to_owned()]).unwrap();
+    secrets_of(&cluster, "doctor", &certificate);
     let ask = |more: &[&str]| druid(&cluster, "doctor", &[&["doctor", "main"], more].concat());
 
     // No sidecars run in this test.
@@ -993,10 +996,8 @@ async fn doctor_exit_code_reflects_findings() {
         "{silent}"
     );
 
-    let mut old = rcgen::CertificateParams::new(vec!["a".to_owned()]).unwrap();
-    old.not_after = rcgen::date_time_ymd(2020, 1, 1);
-    let key = rcgen::KeyPair::generate().unwrap();
-    secrets_of(&cluster, "doctor", &old.self_signed(&key).unwrap().pem());
+    certificate.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    secrets_of(&cluster, "doctor", &certificate);
     let expired = ends(ask(&[]), 3);
     let first = expired.find("CertificateExpired").unwrap();
     assert!(first < expired.find("Members").unwrap(), "{expired}");

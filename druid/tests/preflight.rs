@@ -388,16 +388,16 @@ fn hung(cluster: &Cluster, all: &str) {
 }
 
 #[test]
-fn mixed_versions_are_refused() {
+fn mixed_versions_are_allowed_only_on_the_way_to_the_target() {
     let mut cluster = Cluster::start(&[V3_4_34; 3]);
     cluster.await_cluster_version("3.4");
     cluster.nodes[1].stop();
     cluster.restart(1, V3_5_27);
     until("the 3.5 member has caught up", || {
-        let ran = ask(&cluster.endpoints(), UP, &[]);
-        ran.exit == 3 && ran.codes() == ["VersionSkew"]
+        ask(&cluster.endpoints(), UP, &[]).exit == 0
     });
-    let ran = ask(&cluster.endpoints(), UP, &[]);
+
+    let ran = ask(&cluster.endpoints(), "3.5.34", &[]);
     assert_eq!(ran.refused_only("VersionSkew")["member"], "m1");
 }
 

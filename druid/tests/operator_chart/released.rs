@@ -54,7 +54,7 @@ fn may_start_empty(ns: &Namespace, etcd: &str) -> bool {
     let lease = ns
         .operator
         .cluster
-        .get(ns.name, "lease", &format!("{etcd}-0"));
+        .get(ns.name, "leases", &format!("{etcd}-0"));
     lease["metadata"]["annotations"][DISPOSABLE].is_string()
 }
 
