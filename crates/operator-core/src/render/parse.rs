@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 
 use super::additions;
+use super::conflicts::check_endpoints_file;
 use super::encryption::Encryption;
 use super::endpoints_file::EndpointsFile;
 use super::meta::{without_reserved_annotations, without_reserved_labels};
@@ -47,14 +48,18 @@ impl Spec {
                 cause,
             })),
         };
+        let endpoints_file = EndpointsFile::parse(etcd, &mut reader);
+        if let (Some(_), Ok(pods)) = (&endpoints_file, &pods) {
+            check_endpoints_file(pods, &mut reader);
+        }
+
         let mut spec = Self {
             replicas: reader.number("spec.replicas", Some(wanted.replicas), 0, most, 0),
             runtime_components: !annotated(etcd, names::DISABLE_RUNTIME_COMPONENTS),
             suspended: annotated(etcd, names::SUSPEND_RECONCILE),
             source: external_members::source(etcd, &mut reader),
             addresses: external_members::addresses(etcd, &mut reader),
-            endpoints_file: EndpointsFile::parse(etcd, pods.as_ref().ok(), &mut reader)
-                .map(Box::new),
+            endpoints_file: endpoints_file.map(Box::new),
             unhealthy_eviction: annotated(etcd, names::ALLOW_UNHEALTHY_EVICTION),
             deletes_volumes: deletes_volumes(wanted),
             member_prefix: non_empty(wanted.member_name_prefix.as_ref()),

@@ -220,8 +220,9 @@ fn arguments(spec: &Spec, pods: &Pods) -> Vec<String> {
     all.flag("use-etcd-wrapper", true);
     if spec.runtime_components {
         all.flag("enable-member-lease-renewal", true);
-        if let Some(file) = &spec.endpoints_file {
-            file.add_flags(&mut all);
+        if let Some(file) = spec.endpoints_file.as_ref().filter(|it| it.is_refreshed) {
+            all.flag("enable-endpoints-refresh", true);
+            all.flag_if("endpoints-refresh-interval", file.refresh_interval);
         }
         all.time("k8s-heartbeat-duration", sidecar.heartbeat, "10s");
     }
