@@ -512,13 +512,21 @@ fn certificates(args: &Args) -> Result<Option<Certificates>, CertificateError> {
 }
 
 fn check(args: &Args) -> Result<(), ServerError> {
-    for (flag, length) in [
+    let mut periods = vec![
         ("--reelection-period", args.reelection_period),
         (
             "--etcd-connection-timeout-leader-election",
             args.etcd_connection_timeout_leader_election,
         ),
-    ] {
+    ];
+    if args.enable_endpoints_refresh {
+        periods.push((
+            "--endpoints-refresh-interval",
+            args.endpoints_refresh_interval,
+        ));
+    }
+
+    for (flag, length) in periods {
         if length.0 < Duration::from_secs(1) {
             return Err(ServerError::TooShort { flag });
         }
@@ -533,20 +541,10 @@ fn check(args: &Args) -> Result<(), ServerError> {
 fn check_endpoints_file(args: &Args, source: &Source) -> Result<(), ServerError> {
     if source.endpoints.is_some() {
         source.member_config()?;
+    } else if args.enable_endpoints_refresh {
+        return Err(ServerError::NoEndpointsFile);
     }
-    if !args.enable_endpoints_refresh {
-        return Ok(());
-    }
-
-    if args.endpoints_refresh_interval.0 < Duration::from_secs(1) {
-        let flag = "--endpoints-refresh-interval";
-        return Err(ServerError::TooShort { flag });
-    }
-    source
-        .endpoints
-        .as_ref()
-        .map(drop)
-        .ok_or(ServerError::NoEndpointsFile)
+    Ok(())
 }
 
 /// Creates the etcd clients. The cluster endpoints default to those in the mounted configuration.
