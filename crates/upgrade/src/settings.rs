@@ -20,7 +20,7 @@ pub mod spelling;
 mod step;
 mod value;
 
-pub use arguments::parse_arguments;
+pub use arguments::{Arguments, parse_arguments};
 pub use step::{Findings, Step, evaluate, unchecked_warning};
 pub use value::Value;
 

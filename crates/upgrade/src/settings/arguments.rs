@@ -3,10 +3,17 @@
 use super::catalog::{self, Type};
 use super::{Origin, Setting, Value};
 
-/// Returns the flags among `words`. Words before the first flag are the program, and a word that a variable provides may
-/// stand for any number of flags, so both are skipped.
-pub fn parse_arguments<'a>(words: impl IntoIterator<Item = &'a str>) -> Vec<Setting> {
+#[derive(Debug, PartialEq, Eq)]
+pub struct Arguments<'a> {
+    pub flags: Vec<Setting>,
+    /// The words that are neither a flag nor its value. They name the program, or are a variable, which may stand for any number
+    /// of flags.
+    pub unread: Vec<&'a str>,
+}
+
+pub fn parse_arguments<'a>(words: impl IntoIterator<Item = &'a str>) -> Arguments<'a> {
     let mut flags: Vec<Setting> = Vec::new();
+    let mut unread = Vec::new();
     let mut words = words.into_iter().filter(|word| *word != "--").peekable();
 
     while let Some(word) = words.next() {
@@ -15,6 +22,8 @@ pub fn parse_arguments<'a>(words: impl IntoIterator<Item = &'a str>) -> Vec<Sett
                 && Value::from_word(word) != Value::Unknown
             {
                 previous.value = Value::StrayWord;
+            } else {
+                unread.push(word);
             }
             continue;
         };
@@ -34,5 +43,5 @@ pub fn parse_arguments<'a>(words: impl IntoIterator<Item = &'a str>) -> Vec<Sett
             value: value.map_or(Value::Null, Value::from_word),
         });
     }
-    flags
+    Arguments { flags, unread }
 }

@@ -6,7 +6,7 @@ use crate::etcd::version::Minor;
 use crate::problem::Diagnostic;
 
 fn flags(line: &str) -> Vec<Setting> {
-    parse_arguments(line.split(' '))
+    parse_arguments(line.split(' ')).flags
 }
 
 fn variable(name: &str, text: &str) -> Vec<Setting> {

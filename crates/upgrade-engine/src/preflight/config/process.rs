@@ -142,9 +142,11 @@ impl Process {
 
     pub(super) fn read_flags(&mut self, words: &[String]) {
         let words = self.expand(words.iter().map(String::as_str));
-        let mut is_value = false;
-        for word in &words {
-            if !is_value && word.starts_with(['$', '`']) && word != "$@" {
+        let arguments = parse_arguments(words.iter().map(String::as_str));
+        self.flags.extend(arguments.flags);
+
+        for word in arguments.unread {
+            if word.starts_with(['$', '`']) && word != "$@" {
                 // A substitution may contain a secret.
                 let source = reference(word).map_or_else(
                     || "a substitution".to_owned(),
@@ -153,10 +155,7 @@ impl Process {
                 self.unchecked
                     .push(format!("{source} in etcd's command line"));
             }
-            is_value = takes_next_word(word);
         }
-        self.flags
-            .extend(parse_arguments(words.iter().map(String::as_str)));
     }
 
     /// Replaces each word that consists of a known variable with the words of its value.
@@ -170,12 +169,6 @@ impl Process {
             );
         expanded.take(MAX_WORDS).collect()
     }
-}
-
-fn takes_next_word(word: &str) -> bool {
-    parse_arguments([word, "$VALUE"])
-        .iter()
-        .any(|flag| flag.value == Value::Unknown && !word.contains('='))
 }
 
 fn is_redirection(word: &str) -> bool {
