@@ -1,5 +1,7 @@
 //! Tests of the `druid operator` process: startup, logging, RBAC, leader election and shutdown.
 
+mod external_members;
+
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};

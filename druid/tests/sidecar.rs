@@ -1,7 +1,7 @@
 //! Tests of `druid server`, mostly together with `druid start-etcd` and real etcd.
 
 mod bootstrap;
-mod endpoints_file;
+pub(crate) mod endpoints_file;
 mod histories;
 mod initialization;
 mod leases;

@@ -119,7 +119,7 @@ impl Namespace {
 }
 
 /// A kubeconfig of files, for an API server behind another address.
-fn kubeconfig(cluster: &Cluster, dir: &Path, server: &str, user: &Value) -> PathBuf {
+pub(crate) fn kubeconfig(cluster: &Cluster, dir: &Path, server: &str, user: &Value) -> PathBuf {
     let path = dir.join("kubeconfig");
     let text = json!({
         "current-context": "c",

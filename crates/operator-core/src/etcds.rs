@@ -11,6 +11,7 @@ mod conflicts;
 mod connection;
 pub mod current_revision;
 pub mod data_policy;
+pub mod departed;
 mod effective_spec;
 pub mod evictions;
 mod failing_sidecars;

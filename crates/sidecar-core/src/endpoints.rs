@@ -1,12 +1,22 @@
 //! The endpoints file, with one IP address per line. It takes the place of the members in the mounted configuration, which
 //! then has only a placeholder with the schemes and ports.
 //!
-//! The file may lag behind the cluster, so it shows where to look for members, but not that there are no others.
+//! The file may lag behind the cluster, so it shows where to look for members, but not that there are no others. Only the
+//! operator knows that, and states it in the annotation [`MEMBER_COUNT`] of the member Lease.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use serde_json::Value;
 use thiserror::Error;
+
+/// The annotation of a member Lease with the number of members that the Etcd has. Set only with an endpoints file.
+pub const MEMBER_COUNT: &str = "druid.gardener.cloud/member-count";
+
+/// Returns whether a member Lease states that its member is the only one.
+pub fn is_only_member(lease: &Value) -> bool {
+    lease["metadata"]["annotations"][MEMBER_COUNT] == "1"
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum EndpointsError {

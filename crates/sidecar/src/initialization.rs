@@ -216,7 +216,7 @@ impl Initializer {
                         .execute_order(&inputs.instruction, order, action, held_data, &config)
                         .await;
                 }
-                Decision::Refuse(refusal) => return Err(refusal.into()),
+                Decision::Refuse(refusal) => return Err(InitError::refused(refusal, &config)),
                 Decision::Wait(wait) => {
                     if let Wait::Held { task } = &wait {
                         self.hold(task, &inputs.instruction, &mut held_data, &config)

@@ -11,6 +11,7 @@ use druid_etcd_format::data_dir::ClusterId;
 use druid_sidecar_core::adoption::adopted_etcd;
 use druid_sidecar_core::data_loss::{DataPolicy, LossReport, accepted_loss};
 use druid_sidecar_core::discovery::{LastRun, Responder};
+use druid_sidecar_core::endpoints::is_only_member;
 use druid_sidecar_core::initialize::LeaseInstruction;
 use druid_sidecar_core::lease::{self, LeaseState, RunHistory};
 use druid_sidecar_core::recovery::{Instruction, OrderReport, OrderStage};
@@ -60,6 +61,8 @@ pub(super) struct MemberLease {
     /// The Etcd whose backups this member may restore at its first start.
     pub(super) adopted_etcd: Option<String>,
     pub(super) identity: LeaseIdentity,
+    /// Whether the operator states that a member with an endpoints file has no peers.
+    pub(super) is_only_member: bool,
 }
 
 /// The Lease client. Without an API server, its operations do nothing.
@@ -112,6 +115,7 @@ impl Leases {
             data_policy: DataPolicy::Protected,
             accepted_loss: Loss::Refused,
             adopted_etcd: None,
+            is_only_member: false,
         };
         let Some(api) = &self.api else {
             return unread(
@@ -130,6 +134,7 @@ impl Leases {
                 accepted_loss: accepted_loss(&lease),
                 adopted_etcd: adopted_etcd(&lease),
                 identity: LeaseIdentity::from_lease(&lease),
+                is_only_member: is_only_member(&lease),
             },
             // The operator may create the Lease after the pod.
             Err(ApiError::NoLease { .. }) => unread(

@@ -12,17 +12,27 @@ use test_support::sidecar::backed::{ask, await_based, call, everything, put};
 use test_support::sidecar::{Pod, Pods};
 use test_support::wait::until;
 
-const ADDRESSES: [&str; 3] = ["127.0.0.11", "127.0.0.12", "127.0.0.13"];
+pub(crate) const ADDRESSES: [&str; 3] = ["127.0.0.11", "127.0.0.12", "127.0.0.13"];
 
-fn file(member: &Pod) -> PathBuf {
+pub(crate) fn file(member: &Pod) -> PathBuf {
     member.home.join("endpoints")
 }
 
-/// Prepares members with the configuration that the operator renders, and with one backup store.
 fn prepare() -> Pods {
+    let mut pods = prepare_on(free_ports(1)[0]);
+    for member in &mut pods.members {
+        member.server_args.extend([
+            "--enable-endpoints-refresh=true".to_owned(),
+            "--endpoints-refresh-interval=1s".to_owned(),
+        ]);
+    }
+    pods
+}
+
+/// Prepares members with the configuration that the operator renders, and with one backup store.
+pub(crate) fn prepare_on(client: u16) -> Pods {
     let mut pods = Pods::new(V3_5_27, ADDRESSES.len());
-    let ports = free_ports(2);
-    let (client, peer) = (ports[0], ports[1]);
+    let peer = free_ports(1)[0];
     let store = pods.dir.path().join("store");
     fs::create_dir(&store).unwrap();
 
@@ -51,14 +61,12 @@ fn prepare() -> Pods {
             "--store-container=bkp".to_owned(),
             "--store-prefix=etcd-main".to_owned(),
             format!("--snapstore-temp-directory={}/temp", member.home.display()),
-            "--enable-endpoints-refresh=true".to_owned(),
-            "--endpoints-refresh-interval=1s".to_owned(),
         ];
     }
     pods
 }
 
-fn await_voters(member: &Pod, count: usize) {
+pub(crate) fn await_voters(member: &Pod, count: usize) {
     until("all members vote", || {
         let list = call(member, "/v3/cluster/member/list", &json!({}));
         let members = list["members"].as_array().unwrap();
@@ -119,6 +127,25 @@ fn members_join_through_the_file_and_an_outdated_file_starts_no_second_cluster()
     await_voters(first, 3);
     put(first, "third", "through the first member");
     assert_eq!(everything(&pods.members[1]).len(), 3);
+}
+
+#[test]
+fn empty_file_does_not_show_that_the_member_is_alone() {
+    let mut pods = prepare();
+    let member = &mut pods.members[0];
+    fs::write(file(member), "").unwrap();
+    member.start();
+    await_based(member);
+
+    member.kill();
+    fs::remove_dir_all(member.data_dir()).unwrap();
+    fs::write(file(member), "").unwrap();
+    member.start();
+    until("it refuses to start", || {
+        assert!(!member.is_ready(), "it has restored the backup");
+        let log = member.log("server");
+        log.contains("list a running member in its endpoints file")
+    });
 }
 
 #[test]

@@ -97,7 +97,8 @@ impl ScaleInInputs<'_> {
 pub enum RequiredHealth {
     All,
     /// For the end of a move, where one failed member must not keep the cluster dependent on both Etcds, and for a
-    /// revert that frees the node of a remaining member.
+    /// revert that frees the node of a remaining member. Also for externally managed members, where one change of the
+    /// addresses can replace a failed member: etcd refuses the new member until the failed one is removed.
     Majority,
 }
 

@@ -345,11 +345,20 @@ impl Spec {
 
     /// Returns the name of a member.
     pub fn member(&self, ordinal: u16) -> String {
-        let pod = self.pod(ordinal);
+        self.member_of_pod(self.pod(ordinal))
+    }
+
+    fn member_of_pod(&self, pod: String) -> String {
         match &self.member_prefix {
             Some(prefix) => format!("{prefix}-{pod}"),
             None => pod,
         }
+    }
+
+    /// Returns the address in the name of an externally managed member, which the spec may no longer list.
+    pub fn address_of<'a>(&self, member: &'a str) -> Option<&'a str> {
+        let name_without_address = self.member_of_pod(format!("{}-", self.identity.name));
+        member.strip_prefix(&name_without_address)
     }
 
     /// Returns the ordinal of a member of this Etcd.

@@ -1,6 +1,7 @@
 //! Reads the Etcd's objects, and queries its members. Observing changes neither.
 
 pub(super) mod bootstrap;
+mod by_url;
 pub(super) mod cluster;
 pub(super) mod engine_inputs;
 pub(super) mod objects;

@@ -9,7 +9,7 @@ use crate::api_server::ApiError;
 use crate::backups::BackupsError;
 use crate::bootstrap::BootstrapError;
 use crate::data::DataError;
-use crate::mounted_config::MountedError;
+use crate::mounted_config::{MemberConfig, MountedError};
 use crate::seed::SeedError;
 use crate::seed::final_backup::FinalBackupError;
 use crate::seed::journal::JournalError;
@@ -26,7 +26,12 @@ pub(crate) enum InitError {
     #[error(transparent)]
     Journal(#[from] JournalError),
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(Refusal),
+    #[error(
+        "this member has no usable data ({why}) and reaches no cluster with a quorum; list a running member in its \
+         endpoints file; it restores a backup only if the Etcd has no other member"
+    )]
+    NoClusterInEndpointsFile { why: String },
     #[error("cannot move the old data aside: {0}")]
     MoveAside(#[source] DataError),
     #[error(
@@ -94,4 +99,18 @@ pub(crate) enum RestoreFailure {
     Backups(BackupsError),
     #[error(transparent)]
     Swap(DataError),
+}
+
+impl InitError {
+    /// A member with an endpoints file gets its own remedy, because no recovery task supports it.
+    pub(super) fn refused(refusal: Refusal, config: &MemberConfig) -> Self {
+        match refusal {
+            Refusal::NoQuorum { why } | Refusal::PrefixInUse { why }
+                if config.file.is_discovered() =>
+            {
+                Self::NoClusterInEndpointsFile { why }
+            }
+            refusal => Self::Refused(refusal),
+        }
+    }
 }

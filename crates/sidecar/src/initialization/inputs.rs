@@ -97,6 +97,8 @@ impl Initializer {
         let volume = self.data.claim().await?;
         let data = self.data.inspect(&[]).await?;
 
+        let is_multi_member = self.is_multi_member(config, &lease).await;
+
         let inherited_data = if let LocalData::Readable { .. } = data {
             let summary = self.data.inherited_data(lease.identity).await?;
             summary.map(|summary| DataSummary {
@@ -124,7 +126,7 @@ impl Initializer {
             cluster: MembershipStatus::NotYet,
             peer_history: PeerHistory::NotYet,
             peer_data: None,
-            is_multi_member: self.is_multi_member(config).await,
+            is_multi_member,
             origin: match config.file.origin() {
                 Origin::New if self.bootstrap.is_some() => Origin::SourceStore,
                 origin @ (Origin::New | Origin::Existing | Origin::SourceStore) => origin,
@@ -138,12 +140,19 @@ impl Initializer {
         })
     }
 
-    /// An outdated endpoints file must not make a member restore the backup of a cluster that still runs, so the members in
-    /// its data count too.
-    async fn is_multi_member(&self, config: &MemberConfig) -> bool {
+    /// An outdated endpoints file must not make a member restore the backup of a cluster that still runs. The member is
+    /// therefore alone only if its Lease says so, and neither the file nor its data has another member.
+    async fn is_multi_member(&self, config: &MemberConfig, lease: &MemberLease) -> bool {
         if config.file.several() || !config.file.is_discovered() {
             return config.file.several();
         }
+
+        // A restore waits for an unreadable Lease in any case, and a first start must not: the API server may need this etcd.
+        let is_unreadable = matches!(lease.instruction, LeaseInstruction::Unknown(_));
+        if !lease.is_only_member && !is_unreadable {
+            return true;
+        }
+
         let files = self.data.member_files().await;
         files.is_ok_and(|files| files.database.members().len() > 1)
     }

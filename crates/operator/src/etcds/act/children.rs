@@ -23,7 +23,6 @@ use crate::etcds::apis::{Apis, MANAGER};
 use crate::etcds::error::Outdated;
 use crate::etcds::observe::view::EtcdView;
 use crate::host_path_owner::reserve;
-use crate::request::ApiError;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Child {
@@ -148,29 +147,6 @@ pub(crate) async fn bootstrap(
     all: &[Child],
 ) -> Result<Vec<Failure>, Outdated> {
     staged(all, STATEFUL_SET_STAGE, |it| create_one(apis, owner, it)).await
-}
-
-/// Deletes the Leases of externally managed members that the spec no longer lists.
-pub(crate) async fn delete_stale_leases(apis: &Apis, view: &EtcdView<'_>) -> Result<(), ApiError> {
-    if view.spec().addresses.is_empty() {
-        return Ok(());
-    }
-    let identity = &view.spec().identity;
-    let wanted: Vec<_> = view
-        .spec()
-        .members()
-        .chain([
-            identity.full_snapshot_lease(),
-            identity.delta_snapshot_lease(),
-        ])
-        .collect();
-    for lease in &view.observed.objects.leases {
-        if !wanted.contains(&lease.name_any()) && check_ownership(&lease.metadata, identity).is_ok()
-        {
-            apis.delete(lease).await?;
-        }
-    }
-    Ok(())
 }
 
 /// Applies a new etcd version to the StatefulSet and then to the ConfigMap. Returns the failures.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use druid_api::MAX_MEMBERS;
 use druid_etcd::observe::Members;
+use druid_operator_core::etcds::departed::departed_members;
 use druid_sidecar_core::lease::Membership;
 use druid_upgrade::etcd::cluster::Listed;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -36,11 +37,11 @@ pub(crate) async fn mark_as_leaving(
     view: &EtcdView<'_>,
     member: &Listed,
 ) -> Result<LeaveMark, ApiError> {
-    let leases = member_leases(apis, view).await?;
+    let leases = apis.leases(view.key).await?;
     let needs_lease = view.desired.after_scale_in.is_some()
         && view.spec().members().any(|name| name == member.name.0);
     match leases
-        .values()
+        .iter()
         .find(|lease| lease.name_any() == member.name.0)
     {
         Some(lease) if !is_leaving(lease) => {
@@ -138,6 +139,18 @@ pub(crate) async fn clean_up_marked_members(
         }
     }
     Ok(!marked.is_empty())
+}
+
+/// Deletes the Leases of externally managed members that have left the cluster. The Role must no longer list them: a sidecar
+/// that may not read its Lease waits, but one that finds none would join again.
+pub(crate) async fn delete_departed_leases(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+) -> Result<(), ApiError> {
+    for lease in departed_members(view.spec(), &view.observed.objects.leases) {
+        apis.delete(lease).await?;
+    }
+    Ok(())
 }
 
 /// Deletes the PVC if the retention policy says so. The Lease comes last, because its mark is what makes the next

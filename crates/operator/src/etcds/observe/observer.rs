@@ -4,11 +4,12 @@ use druid_etcd::observe::Survey;
 use druid_operator_core::render::Spec;
 use druid_upgrade::etcd::cluster::Observation;
 
+use super::by_url::{assume_running, clients_by_url, external_members};
 use super::cluster::ObservedCluster;
 use super::objects::{ClusterObjects, cluster_objects};
 use super::pod_blockers::pod_blockers;
 use super::pvcs::pvcs;
-use super::source::{add_source_process, source_members};
+use super::source::source_members;
 use crate::etcds::Context;
 use crate::etcds::cache::ObserverCache;
 use crate::etcds::error::ReconcileError;
@@ -75,7 +76,7 @@ impl<'a> Observer<'a> {
         }
         self.is_fresh = false;
 
-        if self.latest.objects.update_revision().is_none() {
+        if spec.has_pods() && self.latest.objects.update_revision().is_none() {
             return Err(ReconcileError::Behind);
         }
 
@@ -141,25 +142,35 @@ impl<'a> Observer<'a> {
         Err(ReconcileError::Unobserved(why))
     }
 
-    /// Extends `seen` to the members of the source cluster, if the Etcd has one. Also returns the clients of all
+    /// Extends `seen` to externally managed members, or to the members of the source cluster. Also returns the clients of all
     /// reachable members.
-    pub(crate) async fn observe_with_source(
+    pub(crate) async fn observe_members_without_pods(
         &mut self,
         spec: &Spec,
         mut seen: Observation,
     ) -> (Observation, MemberClients) {
         let mut clients = self.members(spec);
-        if spec.source.is_empty() {
-            return (seen, clients);
-        }
+        let mut unusable = Vec::new();
 
-        for (member, client) in source_members(self.context, spec, &self.latest.survey).await {
-            add_source_process(&mut seen, member.clone());
-            clients.extend(client.map(|client| (member, client)));
+        if !spec.addresses.is_empty() {
+            let members = external_members(spec, &self.latest.objects.leases);
+            for (member, _) in &members {
+                assume_running(&mut seen, member.clone());
+            }
+            let reached = clients_by_url(self.context, spec, members).await;
+            (clients, unusable) = (reached.clients, reached.unusable);
+        } else if spec.source.is_empty() {
+            return (seen, clients);
+        } else {
+            for (member, client) in source_members(self.context, spec, &self.latest.survey).await {
+                assume_running(&mut seen, member.clone());
+                clients.extend(client.map(|client| (member, client)));
+            }
         }
 
         let survey = self.context.network.survey(&clients).await;
         seen.etcd = survey.etcd;
+        seen.etcd.members.extend(unusable);
         self.latest.objects.add_link_evidence(&mut seen.etcd);
         // Only the source's members know the member list if this Etcd's members are down.
         self.latest.survey.listed = survey.listed;

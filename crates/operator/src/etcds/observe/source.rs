@@ -3,20 +3,19 @@
 
 use druid_api::{Etcd, names};
 use druid_etcd::observe::Survey;
-use druid_etcd::{Client, Login, TlsConfig};
 use druid_operator_core::etcds::join::may_announce;
 use druid_operator_core::render::Spec;
-use druid_upgrade::etcd::cluster::{Answer, Observation, Process};
 use druid_upgrade::etcd::member::{MemberId, MemberName};
 use futures_util::future::join_all;
 use kube::ResourceExt as _;
 use kube::api::ListParams;
 use kube::core::DeserializeGuard;
 
+use super::by_url::{ClientsByUrl, clients_by_url};
 use super::view::EtcdView;
 use crate::etcds::Context;
 use crate::etcds::apis::Apis;
-use crate::etcds::members::clients::{MemberClients, NoClient, client_tls, login};
+use crate::etcds::members::clients::MemberClients;
 use crate::relay::MemberClient;
 use crate::request::{ApiError, with_timeout};
 use crate::store::api;
@@ -115,42 +114,13 @@ async fn find_client(
     Some(client)
 }
 
-/// The operator sees no pod of a source member, so the member counts as running, and only its response shows its health.
-pub(super) fn add_source_process(seen: &mut Observation, member: MemberName) {
-    let process = Process::Running {
-        incarnation: 0,
-        member_template: seen.template.clone(),
-    };
-    seen.processes.insert(member, process);
-}
-
+/// Queries each URL, under the URL as the member name.
 async fn survey_urls(context: &Context, spec: &Spec, urls: &[String]) -> (MemberClients, Survey) {
-    let tls = client_tls(&context.apis, spec).await;
-    let login = login(&context.apis, spec).await;
-
-    let mut clients = Vec::new();
-    let mut unusable = Vec::new();
-    for url in urls.iter().take(MAX_URLS) {
-        let name = MemberName(url.clone());
-        match tls
-            .as_ref()
-            .map(|tls| client_for(url, tls.as_ref(), login.as_ref()))
-        {
-            Ok(Ok(client)) => clients.push((name, client)),
-            Ok(Err(error)) => unusable.push((name, Answer::Silent(error.to_string()))),
-            Err(error) => unusable.push((name, Answer::Silent(error.to_string()))),
-        }
-    }
+    let urls = urls.iter().take(MAX_URLS);
+    let members = urls.map(|url| (MemberName(url.clone()), url.clone()));
+    let ClientsByUrl { clients, unusable } = clients_by_url(context, spec, members.collect()).await;
 
     let mut survey = context.network.survey(&clients).await;
     survey.etcd.members.extend(unusable);
     (clients, survey)
-}
-
-fn client_for(
-    url: &str,
-    tls: Option<&TlsConfig>,
-    login: Option<&Login>,
-) -> Result<MemberClient, NoClient> {
-    Ok(Client::new(url.parse()?, tls)?.with_login(login).into())
 }

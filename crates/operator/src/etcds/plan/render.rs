@@ -2,6 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
+use druid_operator_core::etcds::departed::{add_member_count, member_count};
 use druid_operator_core::etcds::{NoImage, store_selected_version};
 use druid_operator_core::render::{self, Objects, RenderInputs};
 use druid_upgrade::etcd::version::Version;
@@ -28,6 +29,9 @@ pub(crate) fn rendered(view: &EtcdView<'_>, version: Version) -> Result<Objects,
     if let Ok(set) = &mut objects.stateful_set {
         store_selected_version(set, version, image);
     }
+    if let Some(count) = member_count(&spec, &view.observed.objects.leases) {
+        add_member_count(&mut objects, count);
+    }
     if view.role().is_shared() {
         objects.detach();
     }
@@ -50,6 +54,7 @@ pub(crate) fn render_fingerprint(view: &EtcdView<'_>, version: Version, budget: 
         view.spec().config.quota,
         view.spec().source.dropped.len(),
         view.spec().bootstrap.is_some(),
+        member_count(view.spec(), &view.observed.objects.leases),
     )
         .hash(&mut hasher);
     let image = view.catalog().image(version).ok();

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use druid_api::{self as api, MAX_MEMBERS};
 use druid_common::clock::now;
 use druid_operator_core::arbiter::{Activity, Claim};
+use druid_operator_core::etcds::departed::departed_members;
 use druid_operator_core::etcds::{Placement, ready};
 use druid_operator_core::render::Spec;
 use druid_operator_core::status::{ScaleIn, is_scale_out_reason};
@@ -29,14 +30,15 @@ pub(crate) fn requested_scale_in(
     let has_begun = has_leaving_members
         || scaling_reason(view.etcd).is_some_and(|reason| !is_scale_out_reason(reason));
     let removes_source_members = spec.replicas > 0 && !spec.source.dropped.is_empty();
-    if reduced.is_none() && !has_begun && !removes_source_members {
+    let has_departed_members = !departed_member_names(view).is_empty();
+    if reduced.is_none() && !has_begun && !removes_source_members && !has_departed_members {
         return None;
     }
 
     let is_approved = reduced.map_or(view.desired.applies, |reduced| reduced.applies);
     let hibernates = spec.replicas == 0 && spec.source.kept.is_empty();
     // A missing StatefulSet must be recreated first.
-    if !is_approved || hibernates || !view.spec().has_pods() || view.stateful_set().is_none() {
+    if !is_approved || hibernates || !spec.runtime_components || view.stateful_set().is_none() {
         return None;
     }
 
@@ -45,6 +47,13 @@ pub(crate) fn requested_scale_in(
         of_source: removes_source_members,
         waits: None,
     })
+}
+
+/// Returns the externally managed members whose addresses have left the spec.
+fn departed_member_names(view: &EtcdView<'_>) -> Vec<MemberName> {
+    let leases = departed_members(view.spec(), &view.observed.objects.leases);
+    let names = leases.iter().map(|lease| MemberName(lease.name_any()));
+    names.collect()
 }
 
 /// Returns the operations that compete with a scale-in, but have neither a stored grant nor a task of this Etcd.
@@ -158,6 +167,7 @@ pub(crate) fn partition_members(view: &EtcdView<'_>) -> MemberPartition {
         stay: (0..*replicas).map(own_member).collect(),
         leave: surplus
             .chain(source.dropped.iter().map(source_member))
+            .chain(departed_member_names(view))
             .collect(),
     }
 }
@@ -173,7 +183,7 @@ pub(crate) fn with_unstarted_members_named(
 
     for member in &view.observed.survey.listed {
         if member.name.0.is_empty()
-            && let Some(name) = member_at(view.spec(), &member.peer_urls)
+            && let Some(name) = member_at(view, &member.peer_urls)
             && let Some(entry) = membership.iter_mut().find(|entry| entry.id == member.id)
         {
             entry.name = MemberName(name);
@@ -183,7 +193,22 @@ pub(crate) fn with_unstarted_members_named(
 }
 
 /// Returns the member of the source, or else of this Etcd, that has one of these peer URLs.
-fn member_at(spec: &Spec, urls: &[String]) -> Option<String> {
+fn member_at(view: &EtcdView<'_>, urls: &[String]) -> Option<String> {
+    let spec = view.spec();
+    if !spec.addresses.is_empty() {
+        let is_host = |address| {
+            urls.iter()
+                .any(|url| url.contains(&format!("//{address}:")))
+        };
+        let departed = departed_member_names(view).into_iter().map(|name| name.0);
+        let mut members = spec.members().chain(departed);
+        return members.find(|member| {
+            spec.address_of(member)
+                .map(str::to_owned)
+                .is_some_and(is_host)
+        });
+    }
+
     let mut source_members = spec.source.members();
     if let Some(member) =
         source_members.find(|member| member.peer_urls.iter().any(|url| urls.contains(url)))

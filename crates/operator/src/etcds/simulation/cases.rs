@@ -746,10 +746,29 @@ fn externally_managed_members_are_tracked_by_their_leases() {
             it["spec"]["externallyManagedMemberAddresses"] = json!(["x"]);
         });
         it.wait(3).await;
-        assert_eq!(it.get("leases", "c-y"), Value::Null);
         assert_eq!(it.get("etcds", "c")["status"]["ready"], true);
-        assert_eq!(it.operation("c")["state"], "Succeeded");
+
+        // No member responds, so the one that has left the spec may still be in the cluster.
+        assert_ne!(it.get("leases", "c-y"), Value::Null);
+        assert_eq!(it.operation("c")["state"], "Processing");
         assert!(it.members("c").1.is_empty());
+    });
+}
+
+#[test]
+fn external_address_is_dropped_at_once_if_no_member_has_run() {
+    case(true, async |it| {
+        it.create(
+            "c",
+            json!({ "replicas": 1, "etcd": {}, "externallyManagedMemberAddresses": ["x"] }),
+        );
+        it.wait(3).await;
+        it.cluster().server.edit("etcds", "c", it.now, |it| {
+            it["spec"]["externallyManagedMemberAddresses"] = json!(["y"]);
+        });
+        it.wait(3).await;
+        assert_eq!(it.get("leases", "c-x"), Value::Null);
+        assert_eq!(it.operation("c")["state"], "Succeeded");
     });
 }
 

@@ -8,10 +8,14 @@
 //! 3. Once all surplus members are removed, their Leases record that, and the sync applies the reduced spec. The
 //!    StatefulSet controller deletes the pods.
 //! 4. Once the pod is gone, the PVC is deleted if the retention policy says so, and then the Lease.
+//!
+//! Externally managed members have no pods to keep, so their spec applies at once. Only steps 1 and 2 concern them, and the sync
+//! deletes their Leases afterwards.
 
 use druid_common::clock::now;
 use druid_etcd::observe::Survey;
 use druid_operator_core::arbiter::{Activity, Claim, Grant};
+use druid_operator_core::etcds::departed::has_cluster_formed;
 use druid_operator_core::etcds::scale_in::{
     RequiredHealth, ScaleInBlocker, ScaleInInputs, ScaleInStep, ServiceExit, decide,
 };
@@ -97,6 +101,10 @@ impl<'a> MemberRemovalStep<'a> {
         };
         result.status = Some(scale_in.clone());
 
+        if !desired.spec.has_pods() && !has_cluster_formed(&view.observed.objects.leases) {
+            return Ok(finish(apis, &view, result).await?);
+        }
+
         let verdict = request_grant(apis, &view, &mut result.verdicts).await?;
         let reads = &mut caches.update.reads;
         let (step, clients) = match self
@@ -171,7 +179,7 @@ impl<'a> MemberRemovalStep<'a> {
             observe_snapshot(apis, &desired.spec.identity, reads, &snapshot_name(&view)).await?;
         let own_members = observation(apis, &view, &snapshot).await?;
         let (seen, mut clients) = observer
-            .observe_with_source(&desired.spec, own_members)
+            .observe_members_without_pods(&desired.spec, own_members)
             .await;
 
         let view = writer.view(desired, observer);
@@ -180,7 +188,7 @@ impl<'a> MemberRemovalStep<'a> {
         clients
             .sort_by_key(|(name, _)| (!members.stay.contains(name), seen.problem(name).is_some()));
 
-        let required_health = if ends_move(&view) {
+        let required_health = if ends_move(&view) || !desired.spec.has_pods() {
             RequiredHealth::Majority
         } else {
             let leases = apis.leases(view.key).await?;

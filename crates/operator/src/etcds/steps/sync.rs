@@ -10,8 +10,9 @@ use druid_upgrade::etcd::version::Version;
 
 use crate::etcds::Context;
 use crate::etcds::act::budget::desired_min_available;
-use crate::etcds::act::children::{self, delete_stale_leases, owner};
+use crate::etcds::act::children::{self, owner};
 use crate::etcds::act::network_policy::{delete_disabled_policy, desired_policy};
+use crate::etcds::act::scale_in::delete_departed_leases;
 use crate::etcds::act::volumes::{delete_leftover_pvcs, expand_volumes};
 use crate::etcds::cache::{ImageChecks, SyncCache};
 use crate::etcds::desired::DesiredEtcd;
@@ -139,6 +140,10 @@ impl SyncStep<'_> {
         self.stage_applied_template(observer, writer, version)?;
 
         let view = writer.view(desired, observer);
+        if earlier.scale_in.has_removed_members {
+            delete_departed_leases(&context.apis, &view).await?;
+        }
+
         let unexpandable = expand_volumes(&context.apis, &view, &mut cache.pvcs).await?;
         result.spec_errors.extend(unexpandable);
         let remedy = delete_leftover_pvcs(&context.apis, &view).await?;
@@ -202,7 +207,6 @@ impl SyncStep<'_> {
         }
 
         observer.read_applied_objects(&self.desired.spec).await?;
-        delete_stale_leases(apis, &writer.view(self.desired, observer)).await?;
         Ok(Applied::All)
     }
 
