@@ -3,13 +3,16 @@
 //! The Lease of such a member is the only record that it belonged to the Etcd, so it is deleted only after the
 //! [scale-in](super::scale_in) has removed the member. A member without a Lease is never removed: its manager may have started it
 //! before adding its address.
+//!
+//! Until its removal, a departed member stays in all rendered objects. It may have the only copy of the data, and a new member that
+//! did not know it would start a second cluster.
 
 use druid_api::names::COMPONENT;
-use druid_sidecar_core::endpoints::MEMBER_COUNT;
+use druid_sidecar_core::lease::Membership;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube_core::ResourceExt as _;
 
-use crate::render::{MEMBER_LEASE, Objects, Spec, check_ownership};
+use crate::render::{MEMBER_LEASE, Spec, check_ownership};
 
 /// Returns the Leases of the departed members.
 pub fn departed_members<'a>(spec: &Spec, leases: &'a [Lease]) -> Vec<&'a Lease> {
@@ -25,20 +28,17 @@ pub fn departed_members<'a>(spec: &Spec, leases: &'a [Lease]) -> Vec<&'a Lease> 
         .collect()
 }
 
-/// Returns how many members the cluster may have, if their sidecars read an endpoints file and therefore cannot know. A departed
-/// member counts until it is removed, because it may have the only copy of the data.
-pub fn member_count(spec: &Spec, leases: &[Lease]) -> Option<usize> {
-    spec.endpoints_file.as_ref()?;
-    Some(spec.addresses.len() + departed_members(spec, leases).len())
+/// Returns the addresses of the departed members that may still be in the cluster.
+pub fn remaining_addresses(spec: &Spec, leases: &[Lease]) -> Vec<String> {
+    departed_members(spec, leases)
+        .into_iter()
+        .filter(|lease| !has_left(lease))
+        .filter_map(|lease| spec.address_of(&lease.name_any()).map(str::to_owned))
+        .collect()
 }
 
-/// States the [`member_count`] in each member Lease.
-pub fn add_member_count(objects: &mut Objects, count: usize) {
-    let runtime = objects.runtime.iter_mut();
-    for lease in runtime.flat_map(|runtime| &mut runtime.member_leases) {
-        let annotations = lease.annotations_mut();
-        annotations.insert(MEMBER_COUNT.to_owned(), count.to_string());
-    }
+pub fn has_left(lease: &Lease) -> bool {
+    Membership::of(lease.annotations()) == Membership::Left
 }
 
 /// Returns whether any member has run. Until then, there is no cluster from which to remove one.

@@ -35,7 +35,8 @@ pub fn role(spec: &Spec) -> Role {
 /// grant access to every name.
 fn resource_names(spec: &Spec, resource: &str) -> Vec<String> {
     let identity = &spec.identity;
-    let members = 0..MAX_MEMBERS;
+    // Externally managed members can be more while they replace each other.
+    let members = 0..MAX_MEMBERS.max(spec.replicas);
     match resource {
         "leases" => {
             let snapshots = [

@@ -1,6 +1,8 @@
-//! The Leases through which sidecars report on members and snapshots. They are created empty.
+//! The Leases through which sidecars report on members and snapshots. They are created without a holder.
 
+use druid_sidecar_core::endpoints::MEMBER_COUNT;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+use kube_core::ResourceExt as _;
 
 use super::meta;
 use super::spec::Spec;
@@ -10,8 +12,17 @@ pub const MEMBER_LEASE: &str = "etcd-member-lease";
 
 pub fn member_leases(spec: &Spec) -> Vec<Lease> {
     spec.members()
-        .map(|member| lease(spec, member, MEMBER_LEASE))
+        .map(|member| member_lease(spec, member))
         .collect()
+}
+
+fn member_lease(spec: &Spec, member: String) -> Lease {
+    let mut lease = lease(spec, member, MEMBER_LEASE);
+    if spec.endpoints_file.is_some() {
+        let annotations = lease.annotations_mut();
+        annotations.insert(MEMBER_COUNT.to_owned(), spec.replicas.to_string());
+    }
+    lease
 }
 
 /// Renders the delta and full snapshot Leases, if there is a backup store.

@@ -393,6 +393,16 @@ impl Spec {
         spec
     }
 
+    /// This spec with further externally managed members.
+    #[must_use]
+    pub fn with_addresses(mut self, addresses: Vec<String>) -> Self {
+        for address in addresses {
+            self.addresses.push(address);
+            self.replicas = self.replicas.saturating_add(1);
+        }
+        self
+    }
+
     /// Returns the key with which etcd signs tokens.
     pub fn jwt_key(&self) -> Option<&SecretKey> {
         self.auth.as_ref()?.jwt.as_ref()

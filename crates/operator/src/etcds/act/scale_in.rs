@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use druid_api::MAX_MEMBERS;
 use druid_etcd::observe::Members;
-use druid_operator_core::etcds::departed::departed_members;
+use druid_operator_core::etcds::departed::{departed_members, has_left};
 use druid_sidecar_core::lease::Membership;
 use druid_upgrade::etcd::cluster::Listed;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -96,13 +96,27 @@ pub(crate) async fn mark_removed_members(
 ) -> Result<bool, ApiError> {
     let mut leases = member_leases(apis, view).await?;
     let surplus = leases.split_off(&view.desired.final_spec().replicas);
+    mark_as_left(apis, view, &surplus.values().collect::<Vec<_>>()).await
+}
 
+/// Like [`mark_removed_members`], for the externally managed members whose addresses have left the spec.
+pub(crate) async fn mark_departed_members(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+) -> Result<(), ApiError> {
+    let leases = apis.leases(view.key).await?;
+    mark_as_left(apis, view, &departed_members(view.spec(), &leases)).await?;
+    Ok(())
+}
+
+async fn mark_as_left(
+    apis: &Apis,
+    view: &EtcdView<'_>,
+    surplus: &[&Lease],
+) -> Result<bool, ApiError> {
     // If the scale-in was briefly reverted, a member with an unmarked Lease may be about to rejoin. The member list is
     // conclusive only if it was read after the mark.
-    let unmarked: Vec<_> = surplus
-        .values()
-        .filter(|lease| !is_leaving(lease))
-        .collect();
+    let unmarked: Vec<_> = surplus.iter().filter(|lease| !is_leaving(lease)).collect();
     if !unmarked.is_empty() {
         for lease in unmarked {
             mark(apis, view.key, lease, Membership::Leaves).await?;
@@ -111,8 +125,8 @@ pub(crate) async fn mark_removed_members(
     }
 
     // A cluster without pods is counted by its Leases, so they must record the removal before the pods are deleted.
-    for lease in surplus.values() {
-        if Membership::of(lease.annotations()) != Membership::Left {
+    for lease in surplus {
+        if !has_left(lease) {
             mark(apis, view.key, lease, Membership::Left).await?;
         }
     }
@@ -148,7 +162,9 @@ pub(crate) async fn delete_departed_leases(
     view: &EtcdView<'_>,
 ) -> Result<(), ApiError> {
     for lease in departed_members(view.spec(), &view.observed.objects.leases) {
-        apis.delete(lease).await?;
+        if has_left(lease) {
+            apis.delete(lease).await?;
+        }
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use druid_operator_core::etcds::departed::{add_member_count, member_count};
+use druid_operator_core::etcds::departed::remaining_addresses;
 use druid_operator_core::etcds::{NoImage, store_selected_version};
 use druid_operator_core::render::{self, Objects, RenderInputs};
 use druid_upgrade::etcd::version::Version;
@@ -24,13 +24,11 @@ pub(crate) fn render_inputs<'a>(view: &'a EtcdView<'_>, version: Version) -> Ren
 /// Renders the Etcd's objects with the pinned image of a version.
 pub(crate) fn rendered(view: &EtcdView<'_>, version: Version) -> Result<Objects, NoImage> {
     let image = view.catalog().image(version)?;
-    let spec = view.spec().with_etcd_image(image);
+    let departed = remaining_addresses(view.spec(), &view.observed.objects.leases);
+    let spec = view.spec().with_etcd_image(image).with_addresses(departed);
     let mut objects = render::objects(&spec, &render_inputs(view, version));
     if let Ok(set) = &mut objects.stateful_set {
         store_selected_version(set, version, image);
-    }
-    if let Some(count) = member_count(&spec, &view.observed.objects.leases) {
-        add_member_count(&mut objects, count);
     }
     if view.role().is_shared() {
         objects.detach();
@@ -54,7 +52,7 @@ pub(crate) fn render_fingerprint(view: &EtcdView<'_>, version: Version, budget: 
         view.spec().config.quota,
         view.spec().source.dropped.len(),
         view.spec().bootstrap.is_some(),
-        member_count(view.spec(), &view.observed.objects.leases),
+        remaining_addresses(view.spec(), &view.observed.objects.leases),
     )
         .hash(&mut hasher);
     let image = view.catalog().image(version).ok();

@@ -751,6 +751,8 @@ fn externally_managed_members_are_tracked_by_their_leases() {
         // No member responds, so the one that has left the spec may still be in the cluster.
         assert_ne!(it.get("leases", "c-y"), Value::Null);
         assert_eq!(it.operation("c")["state"], "Processing");
+        let config = it.get("configmaps", "c-config")["data"].to_string();
+        assert!(config.contains("c-y=http://y:2380"), "{config}");
         assert!(it.members("c").1.is_empty());
     });
 }

@@ -9,13 +9,13 @@
 //!    StatefulSet controller deletes the pods.
 //! 4. Once the pod is gone, the PVC is deleted if the retention policy says so, and then the Lease.
 //!
-//! Externally managed members have no pods to keep, so their spec applies at once. Only steps 1 and 2 concern them, and the sync
-//! deletes their Leases afterwards.
+//! Externally managed members have no pods to keep, so their spec applies at once. Once a Lease records the removal, the sync
+//! renders the objects without its member, and deletes it.
 
 use druid_common::clock::now;
 use druid_etcd::observe::Survey;
 use druid_operator_core::arbiter::{Activity, Claim, Grant};
-use druid_operator_core::etcds::departed::has_cluster_formed;
+use druid_operator_core::etcds::departed::{has_cluster_formed, remaining_addresses};
 use druid_operator_core::etcds::scale_in::{
     RequiredHealth, ScaleInBlocker, ScaleInInputs, ScaleInStep, ServiceExit, decide,
 };
@@ -26,8 +26,8 @@ use druid_upgrade::etcd::cluster::{Listed, Observation};
 use crate::etcds::Context;
 use crate::etcds::act::members::move_leader;
 use crate::etcds::act::scale_in::{
-    LeaveMark, Removal, clean_up_marked_members, mark_as_leaving, mark_removed_members,
-    member_leases, remove_member,
+    LeaveMark, Removal, clean_up_marked_members, mark_as_leaving, mark_departed_members,
+    mark_removed_members, member_leases, remove_member,
 };
 use crate::etcds::apis::Apis;
 use crate::etcds::cache::{ReadCache, StepCaches};
@@ -319,6 +319,12 @@ async fn finish(
             AfterScaleIn::Requeue(Pace::Soon)
         };
         return Ok((result, after));
+    }
+
+    if !remaining_addresses(view.spec(), &view.observed.objects.leases).is_empty() {
+        // The next reconcile observes the marks, and renders the objects without these members.
+        mark_departed_members(apis, view).await?;
+        return Ok((result, AfterScaleIn::Requeue(Pace::Soon)));
     }
 
     result.has_removed_members = true;

@@ -140,9 +140,7 @@ impl SyncStep<'_> {
         self.stage_applied_template(observer, writer, version)?;
 
         let view = writer.view(desired, observer);
-        if earlier.scale_in.has_removed_members {
-            delete_departed_leases(&context.apis, &view).await?;
-        }
+        delete_departed_leases(&context.apis, &view).await?;
 
         let unexpandable = expand_volumes(&context.apis, &view, &mut cache.pvcs).await?;
         result.spec_errors.extend(unexpandable);
