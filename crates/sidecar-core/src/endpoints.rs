@@ -13,6 +13,9 @@ use thiserror::Error;
 /// The annotation of a member Lease with the number of members that the Etcd has. Set only with an endpoints file.
 pub const MEMBER_COUNT: &str = "druid.gardener.cloud/member-count";
 
+/// Far more than the members of any cluster. A member queries each address in every search for its cluster.
+const MAX_ADDRESSES: usize = 64;
+
 /// Returns whether a member Lease states that its member is the only one.
 pub fn is_only_member(lease: &Value) -> bool {
     lease["metadata"]["annotations"][MEMBER_COUNT] == "1"
@@ -22,6 +25,8 @@ pub fn is_only_member(lease: &Value) -> bool {
 pub enum EndpointsError {
     #[error("line {0} is not an IP address; list one address per line, without a scheme or a port")]
     InvalidLine(usize),
+    #[error("the file exceeds the limit of {MAX_ADDRESSES} addresses; list only the members")]
+    TooManyAddresses,
     #[error("POD_IP is not an IP address; set it to the address of this member")]
     PodIp,
     #[error(
@@ -50,6 +55,9 @@ impl Endpoints {
                 let address = line.parse();
                 addresses.insert(address.map_err(|_| EndpointsError::InvalidLine(number))?);
             }
+        }
+        if addresses.len() > MAX_ADDRESSES {
+            return Err(EndpointsError::TooManyAddresses);
         }
         Ok(Self { prefix, addresses })
     }
@@ -118,6 +126,11 @@ mod tests {
         assert_eq!(
             Endpoints::new("", "main-0", "10.0.0.2"),
             Err(EndpointsError::PodName)
+        );
+        let many: Vec<_> = (1..=65).map(|host| format!("10.0.0.{host}")).collect();
+        assert_eq!(
+            urls(&many.join("\n")),
+            Err(EndpointsError::TooManyAddresses)
         );
         assert_eq!(Endpoints::new("", "main-0", ""), Err(EndpointsError::PodIp));
     }

@@ -116,7 +116,14 @@ impl Clients {
     /// Returns the clients for the cluster endpoints, and for those of `urls` that are valid.
     pub(crate) fn service_and(&self, urls: &[String]) -> Vec<Client> {
         let mut all = self.service();
-        all.extend(urls.iter().filter_map(|it| self.at(it).ok()));
+        for client in urls.iter().filter_map(|url| self.at(url).ok()) {
+            if all
+                .iter()
+                .all(|known| known.endpoint() != client.endpoint())
+            {
+                all.push(client);
+            }
+        }
         all
     }
 

@@ -76,7 +76,7 @@ impl EndpointsFile {
 
         // The sync can block for seconds on a busy disk.
         let path = self.path.clone();
-        let write = move || atomic::replace(&path, content.as_bytes(), Readers::Owner);
+        let write = move || atomic::replace(&path, content.as_bytes(), Readers::Default);
         tokio::task::spawn_blocking(write)
             .await
             .map_err(std::io::Error::other)??;

@@ -68,7 +68,7 @@ pub(crate) enum Retries {
 /// Where to look for the cluster, besides the cluster endpoints.
 #[derive(Debug)]
 pub(super) struct Addresses {
-    /// The client URLs of the members in an endpoints file, and of the other Etcd's members during a move.
+    /// The client URLs of the members if no Service leads to them, and of the other Etcd's members during a move.
     pub(super) additional: Vec<String>,
     /// The client URLs of this Etcd's members, which are queried if a Service leads to the wrong cluster.
     pub(super) configured: Vec<String>,

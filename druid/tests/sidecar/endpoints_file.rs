@@ -12,6 +12,8 @@ use test_support::sidecar::backed::{ask, await_based, call, everything, put};
 use test_support::sidecar::{Pod, Pods};
 use test_support::wait::until;
 
+use super::leases::Leases;
+
 pub(crate) const ADDRESSES: [&str; 3] = ["127.0.0.11", "127.0.0.12", "127.0.0.13"];
 
 pub(crate) fn file(member: &Pod) -> PathBuf {
@@ -140,12 +142,21 @@ fn empty_file_does_not_show_that_the_member_is_alone() {
     member.kill();
     fs::remove_dir_all(member.data_dir()).unwrap();
     fs::write(file(member), "").unwrap();
-    member.start();
-    until("it refuses to start", || {
-        assert!(!member.is_ready(), "it has restored the backup");
-        let log = member.log("server");
-        log.contains("list a running member in its endpoints file")
-    });
+
+    let unavailable = Leases::new(&[&member.name]);
+    unavailable.go_away(true);
+    for kubeconfig in [None, Some(unavailable.kubeconfig(&member.home))] {
+        member.kubeconfig = kubeconfig;
+        fs::remove_file(member.home.join("server.log")).unwrap();
+        member.start();
+
+        until("it refuses to start", || {
+            assert!(!member.is_ready(), "it has restored the backup");
+            let log = member.log("server");
+            log.contains("list a running member in its endpoints file")
+        });
+        member.kill();
+    }
 }
 
 #[test]

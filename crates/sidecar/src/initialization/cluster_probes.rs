@@ -17,7 +17,6 @@ use druid_sidecar_core::set_back::PeerData;
 use druid_upgrade::etcd::member::MemberId;
 use tokio::task::JoinSet;
 
-use super::join::addresses;
 use super::{InitError, Initializer};
 use crate::data::DataError;
 use crate::members::{Retries, is_listening};
@@ -37,7 +36,7 @@ impl Initializer {
         };
         let owner = self.data.owner().await?;
         let search = Search::new(inputs, owner, *last_run);
-        let addresses = addresses(config, inputs.sharing.shared.as_ref());
+        let addresses = self.addresses(config, inputs.sharing.shared.as_ref());
 
         if let Some(response) = self.members.discover(search, &addresses, retries).await {
             inputs.cluster = self.status_in(&response, config, owner).await?;

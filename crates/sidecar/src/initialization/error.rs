@@ -29,7 +29,8 @@ pub(crate) enum InitError {
     Refused(Refusal),
     #[error(
         "this member has no usable data ({why}) and reaches no cluster with a quorum; list a running member in its \
-         endpoints file; it restores a backup only if the Etcd has no other member"
+         endpoints file; to restore the backup instead, the file must be empty, and a readable Lease must state that \
+         the Etcd has no other member"
     )]
     NoClusterInEndpointsFile { why: String },
     #[error("cannot move the old data aside: {0}")]
@@ -104,13 +105,11 @@ pub(crate) enum RestoreFailure {
 impl InitError {
     /// A member with an endpoints file gets its own remedy, because no recovery task supports it.
     pub(super) fn refused(refusal: Refusal, config: &MemberConfig) -> Self {
-        match refusal {
-            Refusal::NoQuorum { why } | Refusal::PrefixInUse { why }
-                if config.file.is_discovered() =>
-            {
-                Self::NoClusterInEndpointsFile { why }
-            }
-            refusal => Self::Refused(refusal),
+        if config.file.is_discovered()
+            && let Refusal::NoQuorum { why } | Refusal::PrefixInUse { why } = refusal
+        {
+            return Self::NoClusterInEndpointsFile { why };
         }
+        Self::Refused(refusal)
     }
 }

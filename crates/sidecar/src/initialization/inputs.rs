@@ -146,10 +146,7 @@ impl Initializer {
         if config.file.several() || !config.file.is_discovered() {
             return config.file.several();
         }
-
-        // A restore waits for an unreadable Lease in any case, and a first start must not: the API server may need this etcd.
-        let is_unreadable = matches!(lease.instruction, LeaseInstruction::Unknown(_));
-        if !lease.is_only_member && !is_unreadable {
+        if !lease.is_only_member {
             return true;
         }
 

@@ -32,19 +32,21 @@ const JOIN_RETRY_DELAYS: [Duration; 6] = [
     Duration::from_secs(5),
 ];
 
-pub(super) fn addresses(config: &MemberConfig, shared: Option<&Shared>) -> Addresses {
-    let configured = config.file.all_client_urls();
-    let mut additional = shared.map_or_default(Shared::client_urls);
-    if config.file.is_discovered() {
-        additional.extend_from_slice(&configured);
-    }
-    Addresses {
-        additional,
-        configured,
-    }
-}
-
 impl Initializer {
+    /// Without a Service, the cluster is found only through the members that are configured now. They may differ from those at
+    /// the start of this process.
+    pub(super) fn addresses(&self, config: &MemberConfig, shared: Option<&Shared>) -> Addresses {
+        let configured = config.file.all_client_urls();
+        let mut additional = shared.map_or_default(Shared::client_urls);
+        if config.file.is_discovered() || !self.has_client_service {
+            additional.extend_from_slice(&configured);
+        }
+        Addresses {
+            additional,
+            configured,
+        }
+    }
+
     /// Removes this member from the cluster and joins again. A failed removal leaves the data unchanged.
     pub(super) async fn rejoin(&self, config: &MemberConfig) -> Result<(), InitError> {
         let (client, cluster) = self.cluster_to_join(config).await?;
@@ -164,7 +166,7 @@ impl Initializer {
         let joins_shared_cluster = shared.is_some() && self.data.owner().await.ok()?.is_none();
         let peers = self
             .members
-            .recent(&addresses(config, shared.as_ref()))
+            .recent(&self.addresses(config, shared.as_ref()))
             .await?;
         if joins_shared_cluster && peers == PeerState::Silent {
             return None;
@@ -174,7 +176,7 @@ impl Initializer {
 
     /// Returns the current member list of the cluster on which the start decision was based.
     pub(crate) async fn cluster_to_join(&self, config: &MemberConfig) -> Result<Found, InitError> {
-        let addresses = addresses(config, self.recorded_members().await?.as_ref());
+        let addresses = self.addresses(config, self.recorded_members().await?.as_ref());
         self.members
             .current(&addresses, Retries::Never)
             .await
