@@ -213,6 +213,8 @@ pub fn of(listing: &Listing, known: &ReadSoFar, read: Read) -> Inventory {
         restore: restore(listing, known),
         warnings: timelines::warnings(listing.timelines()),
     };
+
+    let active = listing.timelines().active();
     for one in each_timeline(listing) {
         let id = one.timeline().id;
         let described = |it: &Object| snapshot(it, id, known, read, used.contains(&it.key));
@@ -233,7 +235,7 @@ pub fn of(listing: &Listing, known: &ReadSoFar, read: Read) -> Inventory {
         }
         inventory
             .timelines
-            .push(TimelineSummary::of(&one, listing.timelines(), known));
+            .push(TimelineSummary::of(&one, &active, known));
     }
     inventory
 }

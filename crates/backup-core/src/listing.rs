@@ -6,6 +6,7 @@
 mod chain;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use druid_etcd_format::Revision;
 use jiff::{SignedDuration, Timestamp};
@@ -103,19 +104,64 @@ pub const LEADER_CHANGE_TOLERANCE: SignedDuration = SignedDuration::from_mins(1)
 
 /// The sorted objects under a prefix. Chains are built from the snapshots of one selected timeline, by default the
 /// current one.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+///
+/// Copies share their contents, so selecting each timeline in turn takes no longer than visiting each snapshot once.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listing {
-    /// The snapshots of the selected timeline.
-    snapshots: Vec<Object>,
-    /// The snapshots of all other timelines.
-    others: Vec<Object>,
+    contents: Arc<Contents>,
+    selected: TimelineId,
+    is_selected_explicitly: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Contents {
+    /// The snapshots of each timeline that has any, oldest first.
+    snapshots: BTreeMap<TimelineId, Vec<Object>>,
     timelines: Timelines,
-    /// The timeline that was selected explicitly.
-    selection: Option<TimelineId>,
+    /// Whether the extents of the timelines still include snapshots that [`Listing::without`] has removed.
+    has_outdated_extents: bool,
     parts: Vec<Object>,
     foreign: Vec<NameError>,
     copied: Option<copied::ManifestNumber>,
     skew: ClockSkew,
+}
+
+impl Contents {
+    fn take_snapshots(&mut self) -> Vec<Object> {
+        let by_timeline = std::mem::take(&mut self.snapshots);
+        by_timeline.into_values().flatten().collect()
+    }
+
+    /// Sorts the snapshots and assigns them to timelines.
+    fn assign(&mut self, mut snapshots: Vec<Object>) {
+        // Ties are broken by the full key, so the result does not depend on the store's listing order.
+        snapshots.sort_by(|a, b| {
+            let order = |snapshot: &Object| (snapshot.last_revision(), snapshot.key.name.created());
+            order(a).cmp(&order(b)).then_with(|| a.cmp(b))
+        });
+
+        self.timelines.measure(
+            snapshots
+                .iter()
+                .map(|it| (&it.key, self.skew.date(&it.key.name))),
+        );
+        self.has_outdated_extents = false;
+
+        for snapshot in snapshots {
+            let owner = self.timelines.owner(&snapshot.key);
+            self.snapshots.entry(owner).or_default().push(snapshot);
+        }
+    }
+}
+
+impl Default for Listing {
+    fn default() -> Self {
+        Self {
+            contents: Arc::default(),
+            selected: TimelineId::INITIAL,
+            is_selected_explicitly: false,
+        }
+    }
 }
 
 impl Listing {
@@ -124,113 +170,107 @@ impl Listing {
         prefix: &Prefix,
         listed: impl IntoIterator<Item = (&'a str, Option<u64>)>,
     ) -> Self {
-        let mut listing = Self::default();
-        for (key, bytes) in listed {
-            match Key::parse(prefix, key) {
-                Ok(key) if key.part.is_some() => listing.parts.push(Object { key, bytes }),
-                Ok(key) => listing.snapshots.push(Object { key, bytes }),
-                Err(_) if let Some(timeline) = Timeline::from_record_key(prefix, key) => {
-                    listing.timelines.insert(timeline);
+        Self::default().changed(|contents, snapshots| {
+            for (key, bytes) in listed {
+                match Key::parse(prefix, key) {
+                    Ok(key) if key.part.is_some() => contents.parts.push(Object { key, bytes }),
+                    Ok(key) => snapshots.push(Object { key, bytes }),
+                    Err(_) if let Some(timeline) = Timeline::from_record_key(prefix, key) => {
+                        contents.timelines.insert(timeline);
+                    }
+                    Err(error) => match copied::ManifestNumber::parse(prefix, key) {
+                        Some(number) => contents.copied = contents.copied.max(Some(number)),
+                        None => contents.foreign.push(error),
+                    },
                 }
-                Err(error) => match copied::ManifestNumber::parse(prefix, key) {
-                    Some(number) => listing.copied = listing.copied.max(Some(number)),
-                    None => listing.foreign.push(error),
-                },
             }
-        }
-        listing.parts.sort();
-        listing.foreign.sort();
-        listing.partitioned()
+            contents.parts.sort();
+            contents.foreign.sort();
+        })
     }
 
-    /// Sorts the snapshots and assigns them to timelines.
-    fn partitioned(mut self) -> Self {
-        self.snapshots.append(&mut self.others);
-        // Ties are broken by the full key, so the result does not depend on the store's listing order.
-        self.snapshots.sort_by(|a, b| {
-            let order = |snapshot: &Object| (snapshot.last_revision(), snapshot.key.name.created());
-            order(a).cmp(&order(b)).then_with(|| a.cmp(b))
-        });
+    /// Applies a change to the contents and to all snapshots, and then assigns the snapshots to their timelines again.
+    fn changed(mut self, change: impl FnOnce(&mut Contents, &mut Vec<Object>)) -> Self {
+        let contents = Arc::make_mut(&mut self.contents);
+        let mut snapshots = contents.take_snapshots();
+        change(contents, &mut snapshots);
+        contents.assign(snapshots);
 
-        self.timelines.measure(
-            self.snapshots
-                .iter()
-                .map(|it| (&it.key, self.skew.date(&it.key.name))),
-        );
-
-        let selected = self.timeline().id;
-        let is_other = |it: &mut Object| self.timelines.owner(&it.key) != selected;
-        self.others = self.snapshots.extract_if(.., is_other).collect();
+        if !self.is_selected_explicitly {
+            self.selected = self.timelines().current().id;
+        }
         self
     }
 
     /// Adds timelines whose records were read or written.
     #[must_use]
-    pub fn with_timelines(mut self, timelines: impl IntoIterator<Item = Timeline>) -> Self {
-        for timeline in timelines {
-            self.timelines.insert(timeline);
-        }
-        self.partitioned()
+    pub fn with_timelines(self, timelines: impl IntoIterator<Item = Timeline>) -> Self {
+        self.changed(|contents, _| {
+            for timeline in timelines {
+                contents.timelines.insert(timeline);
+            }
+        })
     }
 
     /// Adds the times at which the store received the objects, which reveal a writer with a wrong clock.
     #[must_use]
-    pub fn with_upload_times(mut self, times: &BTreeMap<&str, Timestamp>) -> Self {
-        let mut keys: Vec<&Key> = self.all_snapshots().map(|it| &it.key).collect();
-        keys.sort_by_key(|it| self.timelines.owner(it));
-        let uploads = keys.iter().filter_map(|it| {
-            Some(Upload {
-                timeline: self.timelines.owner(it),
-                name: &it.name,
-                time: *times.get(it.to_string().as_str())?,
-            })
-        });
-        self.skew = ClockSkew::detect(&uploads.collect::<Vec<_>>());
-        self.partitioned()
+    pub fn with_upload_times(self, times: &BTreeMap<&str, Timestamp>) -> Self {
+        let mut uploads = Vec::new();
+        for (timeline, snapshots) in &self.contents.snapshots {
+            uploads.extend(snapshots.iter().filter_map(|snapshot| {
+                Some(Upload {
+                    timeline: *timeline,
+                    name: &snapshot.key.name,
+                    time: *times.get(snapshot.key.to_string().as_str())?,
+                })
+            }));
+        }
+
+        let skew = ClockSkew::detect(&uploads);
+        self.changed(|contents, _| contents.skew = skew)
     }
 
     /// Returns when a snapshot was taken: the time in its name, or its upload time if the writer's clock was wrong.
     pub fn date(&self, snapshot: &Object) -> Timestamp {
-        self.skew.date(&snapshot.key.name)
+        self.contents.skew.date(&snapshot.key.name)
     }
 
     /// Returns the upload time of a snapshot whose writer's clock differed from the store's.
     pub fn skewed_upload_time(&self, snapshot: &Name) -> Option<Timestamp> {
-        self.skew.uploads.get(snapshot).copied()
+        self.contents.skew.uploads.get(snapshot).copied()
     }
 
     /// Returns the store's time of the latest upload.
     pub fn latest_upload(&self) -> Option<Timestamp> {
-        self.skew.latest_upload
+        self.contents.skew.latest_upload
     }
 
     /// Adds a snapshot that was stored after the listing.
     #[must_use]
-    pub fn with_snapshot(mut self, snapshot: Object) -> Self {
-        self.snapshots.push(snapshot);
-        self.partitioned()
+    pub fn with_snapshot(self, snapshot: Object) -> Self {
+        self.changed(|_, snapshots| snapshots.push(snapshot))
     }
 
     /// Removes the snapshots that are marked as excluded from restores.
     #[must_use]
-    pub fn excluding<'a>(mut self, keys: impl IntoIterator<Item = &'a str>) -> Self {
+    pub fn excluding<'a>(self, keys: impl IntoIterator<Item = &'a str>) -> Self {
         let marked: BTreeSet<&str> = keys.into_iter().collect();
         if marked.is_empty() {
             return self;
         }
-        self.snapshots.append(&mut self.others);
-        self.snapshots
-            .retain(|it| !marked.contains(it.key.to_string().as_str()));
-        let excluded = marked.iter().map(|key| NameError::Excluded {
-            key: (*key).to_owned(),
-        });
-        self.foreign.extend(excluded);
-        self.partitioned()
+
+        self.changed(|contents, snapshots| {
+            snapshots.retain(|it| !marked.contains(it.key.to_string().as_str()));
+            let excluded = marked.iter().map(|key| NameError::Excluded {
+                key: (*key).to_owned(),
+            });
+            contents.foreign.extend(excluded);
+        })
     }
 
     /// Returns the snapshots that [`Self::excluding`] has removed.
     pub fn excluded(&self) -> impl Iterator<Item = Name> {
-        self.foreign.iter().filter_map(|it| {
+        self.foreign().iter().filter_map(|it| {
             let NameError::Excluded { key } = it else {
                 return None;
             };
@@ -239,21 +279,28 @@ impl Listing {
     }
 
     pub fn timelines(&self) -> &Timelines {
-        &self.timelines
+        &self.contents.timelines
     }
 
     /// Returns the selected timeline.
     pub fn timeline(&self) -> &Timeline {
-        let selected = self.selection.and_then(|it| self.timelines.get(it));
-        selected.unwrap_or_else(|| self.timelines.current())
+        let selected = self.timelines().get(self.selected);
+        selected.unwrap_or_else(|| self.timelines().current())
     }
 
     /// Returns a copy in which one of [`Self::timelines`] is selected.
     #[must_use]
     pub fn on(&self, timeline: TimelineId) -> Self {
-        let mut listing = self.clone();
-        listing.selection = Some(timeline);
-        listing.partitioned()
+        let listing = Self {
+            contents: Arc::clone(&self.contents),
+            selected: timeline,
+            is_selected_explicitly: true,
+        };
+
+        if self.contents.has_outdated_extents {
+            return listing.changed(|_, _| {});
+        }
+        listing
     }
 
     /// Selects the timeline that the user specified, or else the default timeline of `writer`.
@@ -263,33 +310,39 @@ impl Listing {
         writer: Option<&str>,
     ) -> Result<Self, SelectError> {
         Ok(self.on(match wanted {
-            Some(wanted) => self.timelines.find(wanted)?,
-            None => self.timelines.default_for(writer)?,
+            Some(wanted) => self.timelines().find(wanted)?,
+            None => self.timelines().default_for(writer)?,
         }))
     }
 
     /// Fails if the store has two writers and no timeline was selected explicitly.
     pub fn require_unambiguous(&self) -> Result<(), SelectError> {
-        match self.selection {
-            Some(_) => Ok(()),
-            None => self.timelines.default_for(None).map(drop),
+        if self.is_selected_explicitly {
+            return Ok(());
         }
+        self.timelines().default_for(None).map(drop)
     }
 
     /// Returns the snapshots of the selected timeline, oldest first.
     pub fn snapshots(&self) -> &[Object] {
-        &self.snapshots
+        let selected = self.contents.snapshots.get(&self.timeline().id);
+        selected.map_or(&[], Vec::as_slice)
     }
 
     /// Returns the snapshots of all timelines, those of the selected timeline last.
     pub fn all_snapshots(&self) -> impl DoubleEndedIterator<Item = &Object> + Clone {
-        self.others.iter().chain(&self.snapshots)
+        let selected = self.timeline().id;
+        let others = self.contents.snapshots.iter();
+        others
+            .filter(move |(timeline, _)| **timeline != selected)
+            .flat_map(|(_, snapshots)| snapshots)
+            .chain(self.snapshots())
     }
 
     /// Returns each delta whose last revision is also in another delta, together with that other delta. The two have
     /// the same events for that revision unless different clusters wrote them.
     pub fn overlaps(&self) -> Vec<(&Object, &Object)> {
-        let highest_first = self.snapshots.iter().rev();
+        let highest_first = self.snapshots().iter().rev();
         let deltas = highest_first.filter(|snapshot| snapshot.is_delta() && snapshot.readable());
 
         let mut overlaps = Vec::new();
@@ -311,37 +364,37 @@ impl Listing {
 
     /// Returns the upload parts. Restores never use them.
     pub fn parts(&self) -> &[Object] {
-        &self.parts
+        &self.contents.parts
     }
 
     /// Returns the reason why each remaining key was skipped.
     pub fn foreign(&self) -> &[NameError] {
-        &self.foreign
+        &self.contents.foreign
     }
 
     /// Returns the number of the newest copy manifest.
     pub fn copied(&self) -> Option<copied::ManifestNumber> {
-        self.copied
+        self.contents.copied
     }
 
     /// Returns the full snapshots, newest first, which is the order in which a restore tries them.
     pub fn bases(&self) -> impl Iterator<Item = &Object> {
-        self.snapshots.iter().rev().filter(|it| it.is_full())
+        self.snapshots().iter().rev().filter(|it| it.is_full())
     }
 
     /// Returns the newest full snapshot and the deltas beyond it, without checking for gaps. If there is no full
     /// snapshot, all deltas are returned.
     pub fn tail(&self) -> (Option<&Object>, &[Object]) {
         let Some(full) = self.bases().next() else {
-            return (None, &self.snapshots);
+            return (None, self.snapshots());
         };
 
         let covered = self
-            .snapshots
+            .snapshots()
             .partition_point(|snapshot| snapshot.last_revision() <= full.last_revision());
         (
             Some(full),
-            self.snapshots.get(covered..).unwrap_or_default(),
+            self.snapshots().get(covered..).unwrap_or_default(),
         )
     }
 
@@ -350,7 +403,7 @@ impl Listing {
     pub fn supersedes(&self, earlier: &Self) -> bool {
         let present: BTreeSet<&Key> = self.all_snapshots().map(|it| &it.key).collect();
         let timeline = earlier.timeline();
-        self.timelines.get(timeline.id).and_then(Timeline::last) >= timeline.last()
+        self.timelines().get(timeline.id).and_then(Timeline::last) >= timeline.last()
             && earlier.all_snapshots().any(|it| !present.contains(&it.key))
     }
 
@@ -366,17 +419,27 @@ impl Listing {
     /// Returns a copy without the matching snapshots. The same timeline stays selected.
     #[must_use]
     pub fn without(&self, remove: impl Fn(&Key) -> bool) -> Self {
-        let stays = |it: &&Object| !remove(&it.key);
-        Self {
-            snapshots: self.snapshots.iter().filter(stays).cloned().collect(),
-            others: self.others.iter().filter(stays).cloned().collect(),
-            timelines: self.timelines.clone(),
-            selection: self.selection,
-            parts: self.parts.clone(),
-            foreign: self.foreign.clone(),
-            copied: self.copied,
-            skew: self.skew.clone(),
+        let mut listing = self.clone();
+        if !self.all_snapshots().any(|snapshot| remove(&snapshot.key)) {
+            return listing;
         }
+
+        let contents = Arc::make_mut(&mut listing.contents);
+        contents.snapshots.retain(|_, snapshots| {
+            snapshots.retain(|snapshot| !remove(&snapshot.key));
+            !snapshots.is_empty()
+        });
+        contents.has_outdated_extents = true;
+        listing
+    }
+
+    /// Like [`Self::without`], for the keys of a map that is usually empty.
+    #[must_use]
+    pub fn without_keys<T>(&self, removed: &BTreeMap<Key, T>) -> Self {
+        if removed.is_empty() {
+            return self.clone();
+        }
+        self.without(|key| removed.contains_key(key))
     }
 
     /// Returns the objects that were created well after the highest full snapshot but start below it: full snapshots
@@ -384,25 +447,25 @@ impl Listing {
     /// etcd resumed from an earlier revision or a clock is wrong, so the highest chain may not have the latest data.
     pub fn newer_with_lower_revision(&self) -> impl Iterator<Item = &Object> {
         let highest_full = self.bases().next();
-        self.snapshots.iter().filter(move |snapshot| {
+        self.snapshots().iter().filter(move |snapshot| {
             highest_full.is_some_and(|full| is_newer_with_lower_revision(snapshot, full))
         })
     }
 
     /// Returns the refusal for a timeline that has no full snapshot.
     fn explain_missing_base(&self) -> Refusal {
-        match self.snapshots.first() {
+        match self.snapshots().first() {
             None => Refusal::Empty {
-                foreign: self.foreign.len(),
-                parts: self.parts.len(),
+                foreign: self.foreign().len(),
+                parts: self.parts().len(),
                 other_directory: self
-                    .foreign
+                    .foreign()
                     .iter()
                     .find_map(other_directory)
                     .map(str::to_owned),
             },
             Some(first) => Refusal::NoFull {
-                deltas: self.snapshots.len(),
+                deltas: self.snapshots().len(),
                 first: Box::new(first.key.clone()),
             },
         }

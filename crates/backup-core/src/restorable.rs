@@ -54,7 +54,7 @@ use super::timeline::TimelineId;
 pub use continuity::{ChainEnd, DeltaEnds, Discontinuity, record_discontinuities};
 pub use incomplete_base::describe_corrupt_base;
 pub use loss::{DataLoss, InvalidLossId, Loss, LossId};
-pub use prediction::{BackupCoverage, coverage_by_name, pending_comparison, predict};
+pub use prediction::{BackupCoverage, coverage_by_name, pending_comparisons, predict};
 pub use ranges::restorable_ranges;
 pub use refusal::Refusal;
 pub use reported::missing_reported_revisions;
@@ -101,8 +101,9 @@ pub enum Read {
     Base(Object),
     /// Record where the time divides this delta.
     Cut(Object, Timestamp),
-    /// Record whether two snapshots have the same events.
-    Compare(Comparison),
+    /// Record whether two snapshots have the same events, for each pair in turn. A difference may make the remaining pairs
+    /// irrelevant, so the caller stops there.
+    Compare(Vec<Comparison>),
 }
 
 /// What a restore replays.
@@ -147,7 +148,7 @@ impl From<Refusal> for NoRoute {
 
 impl From<Comparison> for NoRoute {
     fn from(missing: Comparison) -> Self {
-        Read::Compare(missing).into()
+        Read::Compare(vec![missing]).into()
     }
 }
 
@@ -214,7 +215,7 @@ impl RestoreRequest {
         let planner = RoutePlanner {
             request: self,
             known,
-            intact: self.listing.without(|key| known.damaged.contains_key(key)),
+            intact: self.listing.without_keys(&known.damaged),
             newest_base,
         };
 
@@ -394,6 +395,9 @@ fn timeline_with_target(listing: &Listing, start: TimelineId, target: Target) ->
     };
 
     // Garbage collection may have emptied an ancestor.
-    let has_snapshots = timelines.populated().any(|timeline| timeline.id == found);
-    if has_snapshots { found } else { start }
+    if timelines.has_snapshots(found) {
+        found
+    } else {
+        start
+    }
 }

@@ -10,7 +10,7 @@ use super::{Restore, restore};
 use crate::listing::Listing;
 use crate::point::Range;
 use crate::restorable::{ReadSoFar, restorable_ranges};
-use crate::timeline::{Reason, TimelineId, Timelines};
+use crate::timeline::{Reason, Timeline, TimelineId, Timelines};
 
 /// The optional fields come from the timeline's record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -49,9 +49,9 @@ impl fmt::Display for TimelineState {
 }
 
 impl TimelineSummary {
-    /// Describes the selected timeline of a listing, which may omit some of `all` timelines.
-    pub(super) fn of(listing: &Listing, all: &Timelines, known: &ReadSoFar) -> Self {
-        let (timeline, active) = (listing.timeline(), all.active());
+    /// Describes the selected timeline of a listing, which may omit some of the store's `active` timelines.
+    pub(super) fn of(listing: &Listing, active: &[&Timeline], known: &ReadSoFar) -> Self {
+        let timeline = listing.timeline();
         Self {
             id: timeline.id,
             state: match (active.iter().any(|it| it.id == timeline.id), active.len()) {

@@ -144,7 +144,7 @@ impl Listing {
     }
 
     fn deltas_beyond(&self, revision: Revision) -> impl Iterator<Item = &Object> {
-        self.snapshots
+        self.snapshots()
             .iter()
             .filter(move |snapshot| snapshot.is_delta() && snapshot.last_revision() > revision)
     }

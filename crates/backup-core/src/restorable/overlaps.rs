@@ -12,8 +12,8 @@
 
 use druid_etcd_format::Revision;
 
-use super::{ReadSoFar, Refusal};
-use crate::agreement::{Agreement, Comparison};
+use super::{NoRoute, Read, ReadSoFar, Refusal};
+use crate::agreement::Agreement;
 use crate::listing::{Chain, Listing, Object};
 
 /// Two snapshots that differ within a chain.
@@ -43,21 +43,25 @@ impl Overlap<'_> {
 /// Returns the earliest dispute within the chain. An inconclusive comparison is no dispute.
 ///
 /// # Errors
-/// Returns a missing comparison.
+/// Requests all missing comparisons at once, because planning again after each would take quadratic time.
 pub(super) fn find_dispute(
     intact: &Listing,
     chain: &Chain,
     known: &ReadSoFar,
-) -> Result<Option<Dispute>, Comparison> {
+) -> Result<Option<Dispute>, NoRoute> {
     let mut last_undisputed = chain.to;
     let mut dispute = None;
+    let mut missing = Vec::new();
 
     for overlap in overlaps_along(intact, chain) {
         if overlap.first_affected_revision(chain) > last_undisputed {
             break;
         }
 
-        if let Agreement::DiffersAt(revision) = known.agreement(overlap.delta, overlap.witness)?
+        let agreement = known.agreement(overlap.delta, overlap.witness);
+        if let Err(comparison) = agreement {
+            missing.push(comparison);
+        } else if let Ok(Agreement::DiffersAt(revision)) = agreement
             && revision <= last_undisputed
         {
             let last_equal = Revision::new(revision.get() - 1).unwrap_or(chain.from);
@@ -75,7 +79,12 @@ pub(super) fn find_dispute(
             });
         }
     }
-    Ok(dispute)
+
+    if missing.is_empty() {
+        Ok(dispute)
+    } else {
+        Err(Read::Compare(missing).into())
+    }
 }
 
 /// Returns the overlaps from the base of the chain on, ordered by the first revision that they affect.

@@ -19,12 +19,12 @@ pub fn predict(listing: &Listing, known: &ReadSoFar, loss: Loss) -> Result<Route
     }
 }
 
-/// Returns a comparison whose result could change the prediction.
-pub fn pending_comparison(listing: &Listing, known: &ReadSoFar) -> Option<Comparison> {
+/// Returns the next comparisons whose results could change the prediction.
+pub fn pending_comparisons(listing: &Listing, known: &ReadSoFar) -> Option<Vec<Comparison>> {
     let request = request_latest(listing, Loss::Accepted).ok()?;
 
     match request.next(&known.with_named_revisions(listing)).ok()? {
-        RestoreStep::Read(Read::Compare(comparison)) => Some(comparison),
+        RestoreStep::Read(Read::Compare(comparisons)) => Some(comparisons),
         RestoreStep::Read(Read::Base(_) | Read::Cut(..)) | RestoreStep::Replay(_) => None,
     }
 }

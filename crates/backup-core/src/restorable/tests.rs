@@ -210,7 +210,7 @@ fn ranges_start_at_full_snapshots_and_end_at_gaps() {
 #[test]
 fn ordinary_chain_needs_no_comparison() {
     assert_eq!(
-        pending_comparison(&listing(&[FULL, A, B, NEXT, C]), &ReadSoFar::default()),
+        pending_comparisons(&listing(&[FULL, A, B, NEXT, C]), &ReadSoFar::default()),
         None
     );
 }

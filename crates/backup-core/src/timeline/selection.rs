@@ -5,6 +5,8 @@
 //! therefore refused until the user selects a timeline. So is a restore from a store with signs of two writers, if the
 //! record that would distinguish them is unreadable.
 
+use std::collections::BTreeSet;
+
 use druid_etcd_format::Revision;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
@@ -162,39 +164,36 @@ impl Timelines {
     /// Returns the timeline that the cluster of timeline `from` wrote at a time, even if it was abandoned later. For a
     /// time before all of them, the result is the cluster's oldest timeline.
     pub fn at_time(&self, from: TimelineId, time: Timestamp) -> TimelineId {
-        let timelines = self.written_by_cluster(from);
-        let latest_started = timelines
-            .iter()
-            .rfind(|timeline| self.started(timeline).is_none_or(|started| started <= time));
-
-        latest_started
-            .or(timelines.first())
-            .map_or(from, |timeline| timeline.id)
+        let mut found = from;
+        for timeline in self.written_by_cluster(from) {
+            found = timeline.id;
+            if self.started(timeline).is_none_or(|started| started <= time) {
+                break;
+            }
+        }
+        found
     }
 
-    /// Returns `from` and the timelines on which its cluster ran before, oldest first.
-    fn written_by_cluster(&self, from: TimelineId) -> Vec<&Timeline> {
+    /// Returns `from` and the timelines on which its cluster ran before, newest first.
+    fn written_by_cluster(&self, from: TimelineId) -> impl Iterator<Item = &Timeline> {
         // An ancestor counts even if garbage collection has emptied it, or its parent would stand in for it.
-        let proven_ancestors: Vec<TimelineId> = self
+        let proven_ancestors: BTreeSet<TimelineId> = self
             .lineage(from)
             .take_while(|child| child.fork_revision().is_some())
             .filter_map(Timeline::parent)
             .collect();
 
-        self.all()
-            .iter()
-            .filter(|timeline| {
-                timeline.id == from
-                    || proven_ancestors.contains(&timeline.id)
-                    || self.was_used_earlier_by_same_writer(timeline, from)
-            })
-            .collect()
+        self.all().iter().rev().filter(move |timeline| {
+            timeline.id == from
+                || proven_ancestors.contains(&timeline.id)
+                || self.was_used_earlier_by_same_writer(timeline, from)
+        })
     }
 
     fn was_used_earlier_by_same_writer(&self, timeline: &Timeline, from: TimelineId) -> bool {
         let writer = self.get(from).and_then(Timeline::writer);
-        let was_used = timeline.extent.is_some() && !self.is_failed_restore(timeline);
-        if !was_used || timeline.id >= from || timeline.writer() != writer {
+        let was_used = || timeline.extent.is_some() && !self.is_failed_restore(timeline);
+        if timeline.id >= from || timeline.writer() != writer || !was_used() {
             return false;
         }
         if writer.is_some() {

@@ -35,9 +35,14 @@ impl Default for Timelines {
 impl Timelines {
     /// Adds a timeline, or replaces the one with the same ID.
     pub(crate) fn insert(&mut self, timeline: Timeline) {
-        self.all.retain(|it| it.id != timeline.id);
-        self.all.push(timeline);
-        self.all.sort_by_key(|it| it.id);
+        match self.position(timeline.id) {
+            Ok(index) => self.all[index] = timeline,
+            Err(index) => self.all.insert(index, timeline),
+        }
+    }
+
+    fn position(&self, id: TimelineId) -> Result<usize, usize> {
+        self.all.binary_search_by_key(&id, |timeline| timeline.id)
     }
 
     /// Recomputes the extents from all snapshots and their dates, which must be in listing order.
@@ -58,8 +63,8 @@ impl Timelines {
                     ..Timeline::INITIAL
                 });
             }
-            if let Some(owner) = self.all.iter_mut().find(|timeline| timeline.id == id) {
-                add_to_extent(owner, &key.name, taken);
+            if let Ok(owner) = self.position(id) {
+                add_to_extent(&mut self.all[owner], &key.name, taken);
             }
         }
     }
@@ -94,11 +99,11 @@ impl Timelines {
     }
 
     pub fn has_snapshots(&self, id: TimelineId) -> bool {
-        self.populated().any(|timeline| timeline.id == id)
+        self.get(id).is_some_and(|it| it.extent.is_some())
     }
 
     pub fn get(&self, id: TimelineId) -> Option<&Timeline> {
-        self.all.iter().find(|it| it.id == id)
+        self.all.get(self.position(id).ok()?)
     }
 
     /// Returns the timeline of a snapshot.

@@ -229,7 +229,7 @@ fn read_all(
     let mut all = ReadSoFar::default();
     for timeline in inventory::each_timeline(listing) {
         let mut known = survey(runtime, location, &timeline, directory, &meter)?;
-        let read = timeline.without(|key| known.skipped.contains_key(key));
+        let read = timeline.without_keys(&known.skipped);
         compare_overlaps(runtime, location, &read, &mut known, directory)?;
         all.actual_revisions.extend(known.actual_revisions);
         all.compacted.extend(known.compacted);

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use druid_backup_core::agreement::Comparison;
 use druid_backup_core::listing::Listing;
-use druid_backup_core::restorable::{Read, ReadSoFar, pending_comparison};
+use druid_backup_core::restorable::{Read, ReadSoFar, pending_comparisons};
 use druid_store::location::Location;
 use tokio::runtime::Handle;
 
@@ -23,7 +23,7 @@ pub(crate) fn verify(
     spool: &Path,
 ) -> Result<(), Box<SurveyError>> {
     compare(runtime, location, known, spool, |known| {
-        pending_comparison(listing, known)
+        pending_comparisons(listing, known)
     })
 }
 
@@ -40,7 +40,8 @@ pub(crate) fn compare_overlaps(
         .into_iter()
         .map(|(one, other)| Comparison::between(one, other));
     compare(runtime, location, known, spool, |known| {
-        all.find(|it| !known.compared.contains_key(it))
+        let missing = all.find(|it| !known.compared.contains_key(it))?;
+        Some(vec![missing])
     })
 }
 
@@ -49,12 +50,12 @@ fn compare(
     location: &Location,
     known: &mut ReadSoFar,
     spool: &Path,
-    mut next: impl FnMut(&ReadSoFar) -> Option<Comparison>,
+    mut next: impl FnMut(&ReadSoFar) -> Option<Vec<Comparison>>,
 ) -> Result<(), Box<SurveyError>> {
     let mut evidence = Evidence::new(runtime, location, spool, known);
-    while let Some(comparison) = next(evidence.known) {
+    while let Some(comparisons) = next(evidence.known) {
         match evidence
-            .read(Read::Compare(comparison), &Unobserved)
+            .read(Read::Compare(comparisons), &Unobserved)
             .map_err(|it| *it)
         {
             Ok(()) => {}

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 
-use druid_backup_core::agreement::{Comparison, Sample, first_compared_revision};
+use druid_backup_core::agreement::{Agreement, Comparison, Sample, first_compared_revision};
 use druid_backup_core::database::{CopyError, compaction_revision};
 use druid_backup_core::delta::{Event, Received};
 use druid_backup_core::listing::{Listing, Object};
@@ -68,14 +68,29 @@ impl<'a> Evidence<'a> {
                 self.events(&delta, |event| cut.push(event))?;
                 self.known.cuts.insert(delta.key, cut);
             }
-            Read::Compare(comparison) => {
-                let [one, other] = &*comparison.objects;
-                let one = self.sample(&comparison, one, progress)?;
-                let other = self.sample(&comparison, other, progress)?;
-                self.known.compared.insert(comparison, one.compare(&other));
+            Read::Compare(comparisons) => {
+                for comparison in comparisons {
+                    if let Agreement::DiffersAt(_) = self.compare(comparison, progress)? {
+                        break;
+                    }
+                }
             }
         }
         Ok(())
+    }
+
+    fn compare(
+        &mut self,
+        comparison: Comparison,
+        progress: &dyn Observer,
+    ) -> Result<Agreement, Unreadable> {
+        let [one, other] = &*comparison.objects;
+        let one = self.sample(&comparison, one, progress)?;
+        let other = self.sample(&comparison, other, progress)?;
+
+        let agreement = one.compare(&other);
+        self.known.compared.insert(comparison, agreement);
+        Ok(agreement)
     }
 
     /// Returns a verified full snapshot, which is downloaded unless it is still in the spool.

@@ -63,7 +63,7 @@ pub(crate) fn survey(
     });
     let Surveyed { mut known, ends } =
         known.into_inner().unwrap_or_else(PoisonError::into_inner)?;
-    let read = listing.without(|key| known.skipped.contains_key(key));
+    let read = listing.without_keys(&known.skipped);
     agreement::verify(runtime, location, &read, &mut known, directory)?;
     record_discontinuities(&read, &ends, &mut known);
     Ok(known)
