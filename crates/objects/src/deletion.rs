@@ -36,11 +36,13 @@ pub fn deletion_mark(key: &[u8], value: &[u8], keys: &EncryptionKeys) -> Option<
 }
 
 /// The objects that are terminating at a position in a sequence of events.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct PendingDeletions<'a> {
     prefixes: &'a Prefixes,
     keys: &'a EncryptionKeys,
     starts: BTreeMap<Vec<u8>, DeletionStart>,
+    /// What `starts` had at the last commit, for each key that has changed since.
+    committed: BTreeMap<Vec<u8>, Option<DeletionStart>>,
 }
 
 impl<'a> PendingDeletions<'a> {
@@ -49,6 +51,22 @@ impl<'a> PendingDeletions<'a> {
             prefixes,
             keys,
             starts: BTreeMap::new(),
+            committed: BTreeMap::new(),
+        }
+    }
+
+    /// Makes the events so far final.
+    pub fn commit(&mut self) {
+        self.committed.clear();
+    }
+
+    /// Forgets the events since the last commit.
+    pub fn roll_back(&mut self) {
+        for (key, start) in std::mem::take(&mut self.committed) {
+            match start {
+                Some(start) => self.starts.insert(key, start),
+                None => self.starts.remove(&key),
+            };
         }
     }
 
@@ -59,18 +77,28 @@ impl<'a> PendingDeletions<'a> {
             return self.finish(event.key);
         };
 
-        if let Some(mark) = deletion_mark(event.key, value, self.keys) {
-            self.starts
-                .entry(event.key.to_vec())
-                .or_insert_with(|| start_at(event, mark));
-        } else {
-            self.starts.remove(event.key);
+        match deletion_mark(event.key, value, self.keys) {
+            Some(_) if self.starts.contains_key(event.key) => {}
+            Some(mark) => {
+                self.committed.entry(event.key.to_vec()).or_insert(None);
+                self.starts
+                    .insert(event.key.to_vec(), start_at(event, mark));
+            }
+            None => drop(self.remove(event.key)),
         }
         None
     }
 
+    fn remove(&mut self, key: &[u8]) -> Option<DeletionStart> {
+        let (key, start) = self.starts.remove_entry(key)?;
+        self.committed
+            .entry(key)
+            .or_insert_with(|| Some(start.clone()));
+        Some(start)
+    }
+
     fn finish(&mut self, key: &[u8]) -> Option<DeletionStart> {
-        let own = self.starts.remove(key);
+        let own = self.remove(key);
         let Some(object) = self.prefixes.parse(key) else {
             return own;
         };

@@ -89,7 +89,6 @@ struct MatchedChange {
     deletion_start: Option<DeletionStart>,
 }
 
-#[derive(Clone)]
 struct Matcher<'a> {
     selection: &'a KeySelection,
     filter: Filter,
@@ -128,23 +127,28 @@ fn read_verified(
     matcher: &mut Matcher<'_>,
     mut each: impl FnMut(MatchedChange) -> io::Result<()>,
 ) -> Result<(), Error> {
-    let mut advanced = matcher.clone();
+    let filter_before = matcher.filter.clone();
+    matcher.deletions.commit();
+
     let mut pending = Vec::new();
     let mut bytes = 0;
 
-    read::events(source.runtime, source.location, &slice.object, |event| {
+    let verified = read::events(source.runtime, source.location, &slice.object, |event| {
         if bytes <= MAX_PENDING_BYTES
-            && let Some(change) = advanced.apply(slice, event)
+            && let Some(change) = matcher.apply(slice, event)
         {
             bytes += size_of::<MatchedChange>() + event.key.len();
             pending.push(change);
         }
         Ok::<(), ReadError>(())
-    })?;
-    if bytes <= MAX_PENDING_BYTES {
-        *matcher = advanced;
+    });
+    if verified.is_ok() && bytes <= MAX_PENDING_BYTES {
         return Ok(pending.into_iter().try_for_each(each)?);
     }
+
+    matcher.filter = filter_before;
+    matcher.deletions.roll_back();
+    verified?;
 
     read::events(source.runtime, source.location, &slice.object, |event| {
         matcher
