@@ -27,6 +27,7 @@ pub mod restore;
 #[cfg(feature = "full")]
 pub mod snapshot_args;
 pub mod snapshots;
+pub(crate) mod sorted;
 pub mod timelines;
 
 #[cfg(test)]

@@ -109,13 +109,17 @@ impl Export {
     }
 
     /// Returns a sort key. Custom resources follow the built-in ones, which include their controllers.
-    pub fn position(key: &ObjectKey<'_>) -> impl Ord + use<> {
-        let index = |list: &[&str]| list.iter().position(|it| *it == key.resource);
-        (
-            index(&LAST),
-            index(&FIRST).unwrap_or(FIRST.len()),
-            key.resource.contains('/'),
-        )
+    pub fn position(key: &ObjectKey<'_>) -> [u8; 3] {
+        let rank = |list: &[&str]| {
+            (1..)
+                .zip(list)
+                .find_map(|(rank, it)| (*it == key.resource).then_some(rank))
+        };
+        [
+            rank(&LAST).unwrap_or(u8::MIN),
+            rank(&FIRST).unwrap_or(u8::MAX),
+            key.resource.contains('/').into(),
+        ]
     }
 
     /// Prepares the next object, in the order of [`Self::position`].

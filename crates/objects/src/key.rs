@@ -22,7 +22,7 @@ pub(crate) const API_SERVICES: &str = "apiregistration.k8s.io/apiservices";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectKey<'a> {
     /// `[GROUP/]PLURAL`. Of the built-in resources, only CRDs and `APIServices` have a group in their keys.
-    pub(crate) resource: &'a str,
+    pub resource: &'a str,
     pub namespace: Option<&'a str>,
     pub name: &'a str,
 }
@@ -52,6 +52,14 @@ impl<'a> ObjectKey<'a> {
             namespace,
             name,
         })
+    }
+
+    /// Appends bytes that sort by resource, namespace and name, which etcd's keys do not.
+    pub fn write_sort_key(&self, out: &mut Vec<u8>) {
+        for part in [self.resource, self.namespace.unwrap_or_default(), self.name] {
+            out.extend_from_slice(part.as_bytes());
+            out.push(0);
+        }
     }
 
     pub fn is_crd(&self) -> bool {

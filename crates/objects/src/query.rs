@@ -66,6 +66,10 @@ impl Query {
         })
     }
 
+    pub fn has_types(&self) -> bool {
+        !self.types.is_empty()
+    }
+
     pub fn names(&self) -> &[String] {
         &self.names
     }

@@ -4,9 +4,10 @@
 //! delete its dependents, and only then deletes the key. The state to recover precedes the first of these steps.
 
 use druid_etcd_format::Revision;
+use serde::{Deserialize, Serialize};
 
 /// The state in which a change leaves a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     Active,
     /// The value is marked for deletion.
@@ -14,7 +15,7 @@ pub enum Phase {
     Deleted,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lifecycle {
     pub phase: Phase,
     /// The last change.

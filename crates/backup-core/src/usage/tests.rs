@@ -19,7 +19,7 @@ fn figures(start: i64, versions: &[Version]) -> Figures {
     };
     let mut history = KeyHistory::default();
     for version in versions {
-        history.push(Version::decode(&version.encode()).unwrap(), &boundaries);
+        history.push(*version, &boundaries);
     }
     history.figures()
 }

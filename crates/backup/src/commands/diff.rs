@@ -3,6 +3,7 @@
 
 mod print;
 
+use std::io;
 use std::process::ExitCode;
 
 use druid_backup_core::changes::Escaped;
@@ -21,15 +22,15 @@ use super::key_reader::{KeyReadError, KeyReader, KeyReaderArgs};
 use super::output::{self, Format};
 use super::restore::target::{revision, target};
 use super::selection::{KeyArgs, KeySelection, ResolveError, allow_argument_after_store_flags};
-use crate::restore::keyspace::{Keep, Keyspace};
+use crate::restore::keyspace::{JoinedKey, Keep, KeyState, Keyspace};
 
 const COMMAND: &str = "diff";
 
 /// List the keys that were added, changed and deleted between two revisions, times or snapshot files.
 ///
 /// Compares the two states that `druid restore` would produce, so a key that has the same value in both is not listed.
-/// A re-encrypted value counts as changed. No etcd is required, and values are printed only with --patch. To compare all
-/// keys, the temporary directory needs twice the space.
+/// A re-encrypted value counts as changed. No etcd is required, and values are printed only with --patch. To show
+/// patches of all keys, the temporary directory needs twice the space.
 ///
 /// Without --from-revision and --from-time, the argument after STORE is a second, later snapshot file or backup store.
 #[derive(Clone, Debug, clap::Args)]
@@ -146,7 +147,7 @@ struct Comparison {
 
 impl Comparison {
     fn run(mut self, first: &KeyReader, second: Option<&KeyReader>) -> Result<ExitCode, Error> {
-        let filter = |record: &KeyValue<'_>| Keep::value_if(self.selection.needs(record.key));
+        let filter = |record: &KeyValue<'_>| self.keep(record.key);
         let earlier = first.read_start(self.from, &filter)?;
         let later = second.unwrap_or(first).read(self.to, &filter)?;
 
@@ -165,62 +166,104 @@ impl Comparison {
         Ok(self.print(&earlier, &later)?)
     }
 
-    fn print(&self, earlier: &Keyspace, later: &Keyspace) -> Result<ExitCode, KeyReadError> {
-        let mut keys: Vec<_> = earlier.keys().chain(later.keys()).collect();
-        keys.sort();
-        keys.dedup();
-        keys.retain(|key| self.selection.selects(key));
-        if keys.is_empty()
-            && let Some(warning) = self.selection.mismatch_warning("at either revision")
-        {
-            output::warn_with_keys(COMMAND, &warning);
+    fn keep(&self, key: &[u8]) -> Keep {
+        if !self.selection.needs(key) {
+            Keep::Nothing
+        } else if self.shows_patches || self.selection.objects.may_define_type(key) {
+            Keep::Value
+        } else {
+            Keep::Digest
         }
+    }
 
+    fn print(&self, earlier: &Keyspace, later: &Keyspace) -> Result<ExitCode, KeyReadError> {
         let mut printer = Printer::new(self.format);
         let mut problems = Problems::new(COMMAND);
         let mut earlier_buffer = Vec::new();
         let mut later_buffer = Vec::new();
+        let mut has_matched = false;
 
-        for key in keys {
-            let before = earlier
-                .get(key, &mut earlier_buffer)?
-                .map(|record| record.value);
-            let after = later
-                .get(key, &mut later_buffer)?
-                .map(|record| record.value);
-            let kind = match (before, after) {
-                _ if before == after => continue,
-                (None, _) => ChangeKind::Added,
-                (_, Some(_)) => ChangeKind::Changed,
-                (_, None) => ChangeKind::Deleted,
-            };
-
-            let mut change = KeyChange {
-                kind,
-                key: Escaped(key.to_vec()),
-                revision: later.lifecycle(key).map(|lifecycle| lifecycle.revision),
-                patch: None,
-                problems: Vec::new(),
-            };
-            if self.shows_patches {
-                let Decoding {
-                    keys,
-                    secrets,
-                    limit,
-                } = &self.decoding;
-                let patch = patch(key, [before, after], keys, *secrets, *limit);
-                problems.report(key, &patch.problems);
-                change.problems = patch.problems.iter().map(Diagnostic::problem).collect();
-                change.patch = Some(patch.text);
+        for joined in Keyspace::join(earlier, later) {
+            let joined = joined?;
+            if !self.selection.selects(&joined.key) {
+                continue;
             }
+            let before = Content::read(earlier, joined.earlier, &mut earlier_buffer)?;
+            let after = Content::read(later, joined.later, &mut later_buffer)?;
+            has_matched |= before.is_some() || after.is_some();
 
-            if printer.change(&change).is_err() {
-                break;
+            if before != after {
+                let change = self.describe(joined, [before, after], &mut problems);
+                if printer.change(&change).is_err() {
+                    break;
+                }
             }
         }
 
+        if !has_matched && let Some(warning) = self.selection.mismatch_warning("at either revision")
+        {
+            output::warn_with_keys(COMMAND, &warning);
+        }
         // `exit::after_output` reports a failure.
         let _ = printer.finish(earlier.point, later.point);
         Ok(problems.finish().unwrap_or(ExitCode::SUCCESS))
+    }
+
+    fn describe(
+        &self,
+        JoinedKey { key, later, .. }: JoinedKey,
+        contents: [Option<Content<'_>>; 2],
+        problems: &mut Problems,
+    ) -> KeyChange {
+        let mut change = KeyChange {
+            kind: match contents {
+                [None, _] => ChangeKind::Added,
+                [_, Some(_)] => ChangeKind::Changed,
+                [_, None] => ChangeKind::Deleted,
+            },
+            key: Escaped(key),
+            revision: later.map(|state| state.lifecycle.revision),
+            patch: None,
+            problems: Vec::new(),
+        };
+
+        if self.shows_patches {
+            let Decoding {
+                keys,
+                secrets,
+                limit,
+            } = &self.decoding;
+            let values = contents.map(|content| content?.value);
+            let patch = patch(&change.key.0, values, keys, *secrets, *limit);
+
+            problems.report(&change.key.0, &patch.problems);
+            change.problems = patch.problems.iter().map(Diagnostic::problem).collect();
+            change.patch = Some(patch.text);
+        }
+        change
+    }
+}
+
+/// What was kept of an existing key's value. Both states keep the same for each key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Content<'a> {
+    value: Option<&'a [u8]>,
+    digest: Option<[u8; 16]>,
+}
+
+impl<'a> Content<'a> {
+    /// Returns `None` if the key does not exist.
+    fn read(
+        keyspace: &Keyspace,
+        state: Option<KeyState>,
+        buffer: &'a mut Vec<u8>,
+    ) -> io::Result<Option<Self>> {
+        let Some(state) = state.filter(|state| state.lifecycle.exists()) else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            value: keyspace.record(&state, buffer)?.map(|record| record.value),
+            digest: state.digest(),
+        }))
     }
 }

@@ -132,10 +132,8 @@ fn list_keys(args: &Args, key: &Escaped, reader: &KeyReader) -> Result<ExitCode,
         if matches { Keep::Key } else { Keep::Nothing }
     })?;
 
-    // `exit::after_output` reports a failure.
-    let _ = keys::print(&keyspace, args.output);
-
-    if keyspace.keys().next().is_none() {
+    let has_keys = keys::print(&keyspace, args.output)?;
+    if !has_keys {
         let relation = if is_prefix { "starts with" } else { "equals" };
         let revision = keyspace.point.revision;
         output::warn_with_keys(
@@ -158,9 +156,13 @@ fn print_value(
     })?;
     let point = keyspace.point;
     let mut buffer = Vec::new();
-    let value = keyspace.get(&key.0, &mut buffer)?;
+    let state = keyspace.state(&key.0)?;
+    let value = match &state {
+        Some(state) => keyspace.record(state, &mut buffer)?,
+        None => None,
+    };
 
-    let is_deleted = keyspace.lifecycle(&key.0).is_some_and(|it| !it.exists());
+    let is_deleted = state.is_some_and(|state| !state.lifecycle.exists());
     let deletion = if is_deleted {
         trace_deletions(reader, point, &[&key.0], encryption)?.remove(&key.0)
     } else {

@@ -4,7 +4,8 @@
 //! at a time, newest first. Only the keys that are gone, terminating or new are kept from them. Writes to other keys,
 //! such as the renewals of Leases, therefore need neither memory nor temporary space.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::io;
 use std::ops::RangeInclusive;
 
 use druid_backup_core::changes::{Ancestry, Lifecycle, Position};
@@ -17,7 +18,7 @@ use druid_objects::{EncryptionKeys, deletion_mark};
 
 use super::key_reader::{KeyReadError, KeyReader};
 use crate::restore::database::RestoreError;
-use crate::restore::keyspace::{Keep, Keyspace, RecordFilter};
+use crate::restore::keyspace::{Keep, KeyState, Keyspace, RecordFilter};
 use crate::restore::source::RestoreSource;
 
 /// Selects records, and recognizes those that are marked for deletion.
@@ -81,11 +82,11 @@ impl<'a> Lookback<'a> {
                 break;
             }
 
-            let is_needed = |key: &[u8]| {
-                self.keyspace.needs_earlier_version(key)
-                    || self.keyspace.may_have_predecessor(key, start)
-            };
-            let Some(earlier) = self.read_earlier(&is_needed)? else {
+            // An earlier state can add to what is known about every other key.
+            let settled = self.keyspace.key_set(|state| {
+                !state.lifecycle.lacks_active_version() && !state.may_have_predecessor(start)
+            })?;
+            let Some(earlier) = self.read_earlier(&|key| !settled.contains(key))? else {
                 self.gaps
                     .extend(self.ancestry().gap(start, compacted.next()));
                 break;
@@ -98,20 +99,17 @@ impl<'a> Lookback<'a> {
     /// Goes further back for the keys that were deleted after `since`, but were already terminating in the states that
     /// were read.
     pub(super) fn find_active_versions(&mut self, since: Revision) -> Result<(), KeyReadError> {
-        let mut pending: BTreeSet<Vec<u8>> = self
-            .keyspace
-            .lifecycles()
-            .filter(|(_, lifecycle)| {
-                lifecycle.is_deleted_after(since) && lifecycle.lacks_active_version()
-            })
-            .map(|(key, _)| key.to_vec())
-            .collect();
+        let mut pending = self.keyspace.key_set(|KeyState { lifecycle, .. }| {
+            lifecycle.is_deleted_after(since) && lifecycle.lacks_active_version()
+        })?;
 
         while !pending.is_empty()
             && let Some(earlier) = self.read_earlier(&|key| pending.contains(key))?
         {
             self.prepend(&earlier)?;
-            pending.retain(|key| earlier.contains(key) && earlier.needs_earlier_version(key));
+            pending = earlier.key_set(|KeyState { lifecycle, .. }| {
+                lifecycle.exists() && lifecycle.lacks_active_version()
+            })?;
         }
         Ok(())
     }
@@ -196,10 +194,9 @@ pub(super) fn trace_deletions(
     };
     lookback.find_active_versions(Revision::FIRST)?;
 
-    let traced = lookback.keyspace.lifecycles();
-    Ok(traced
-        .map(|(key, lifecycle)| (key.to_vec(), lifecycle))
-        .collect())
+    let traced = lookback.keyspace.entries();
+    let lifecycles = traced.map(|entry| entry.map(|(key, state)| (key, state.lifecycle)));
+    Ok(lifecycles.collect::<io::Result<_>>()?)
 }
 
 /// Returns the message for a key or an object that does not exist. `deletion` comes from [`trace_deletions`].

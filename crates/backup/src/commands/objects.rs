@@ -7,6 +7,7 @@ mod render;
 mod strays;
 
 use std::cell::Cell;
+use std::io;
 use std::process::ExitCode;
 
 use druid_backup_core::changes::Lifecycle;
@@ -27,7 +28,7 @@ use super::output;
 use super::selection::{
     ObjectArgs, ObjectSelection, ResolveError, allow_argument_after_store_flags,
 };
-use crate::restore::keyspace::{Keep, Keyspace};
+use crate::restore::keyspace::{Entry, Keep, Keyspace};
 
 const COMMAND: &str = "objects";
 
@@ -121,6 +122,13 @@ struct Request {
     decoding: Decoding,
 }
 
+/// A requested name that no candidate has.
+struct MissingName<'a> {
+    name: &'a str,
+    /// The first key with this name. The request does not include it, for example because it is deleted.
+    other: Option<Entry>,
+}
+
 /// The keys from which a request selects.
 struct Candidates {
     keyspace: Keyspace,
@@ -138,11 +146,10 @@ impl Candidates {
         }
     }
 
-    fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.keyspace
-            .lifecycles()
-            .filter(|(_, lifecycle)| self.includes(*lifecycle))
-            .map(|(key, _)| key)
+    fn entries(&self) -> impl Iterator<Item = io::Result<Entry>> {
+        let is_excluded = |(_, state): &Entry| !self.includes(state.lifecycle);
+        let entries = self.keyspace.entries();
+        entries.filter(move |entry| !entry.as_ref().is_ok_and(is_excluded))
     }
 }
 
@@ -157,7 +164,9 @@ impl Request {
         deleted::report(&self, &candidates, &mut problems)?;
         let counts = render::print(&self, &candidates, &mut problems)?;
 
-        let missing_names = self.missing_names(&candidates);
+        let missing_names = self
+            .missing_names(&candidates)
+            .map_err(KeyReadError::from)?;
         self.explain_missing(&missing_names, reader, &candidates)?;
         self.summarize(&candidates, counts);
 
@@ -250,53 +259,61 @@ impl Request {
             .is_ok_and(|found| !selector.matches(&found.labels))
     }
 
-    fn has_name(&self, key: &[u8], name: &str) -> bool {
-        self.selection
-            .select(key)
-            .is_some_and(|object| object.name == name)
-    }
+    fn missing_names(&self, candidates: &Candidates) -> io::Result<Vec<MissingName<'_>>> {
+        let names = self.selection.query.names().iter();
+        let mut missing: Vec<_> = names
+            .map(|name| MissingName { name, other: None })
+            .collect();
 
-    fn missing_names(&self, candidates: &Candidates) -> Vec<&str> {
-        let names = self.selection.query.names().iter().map(String::as_str);
-        names
-            .filter(|name| !candidates.keys().any(|key| self.has_name(key, name)))
-            .collect()
+        for entry in candidates.keyspace.entries() {
+            if missing.is_empty() {
+                break;
+            }
+            let (key, state) = entry?;
+            let Some(object) = self.selection.select(&key) else {
+                continue;
+            };
+
+            if candidates.includes(state.lifecycle) {
+                missing.retain(|missing| missing.name != object.name);
+            }
+            for missing in missing.iter_mut().filter(|it| it.name == object.name) {
+                missing.other.get_or_insert_with(|| (key.clone(), state));
+            }
+        }
+        Ok(missing)
     }
 
     fn explain_missing(
         &self,
-        names: &[&str],
+        missing: &[MissingName<'_>],
         reader: &KeyReader,
         candidates: &Candidates,
     ) -> Result<(), KeyReadError> {
-        let keyspace = &candidates.keyspace;
+        let point = candidates.keyspace.point;
         let scope = self.selection.query.scope();
-        let key_of = |name: &str| {
-            keyspace
-                .lifecycles()
-                .map(|(key, _)| key)
-                .find(|key| self.has_name(key, name))
-        };
 
         if let Some(since) = self.args.deleted_since {
-            for name in names {
-                let reason = if key_of(name).is_some_and(|key| keyspace.contains(key)) {
-                    format!("exists at revision {}", keyspace.point.revision)
-                } else {
-                    format!("has no deletion since {since:.0} in the backup")
+            for MissingName { name, other } in missing {
+                let reason = match other {
+                    Some((_, state)) if state.lifecycle.exists() => {
+                        format!("exists at revision {}", point.revision)
+                    }
+                    Some(_) | None => format!("has no deletion since {since:.0} in the backup"),
                 };
                 output::warn(COMMAND, &format!("\"{name}\" ({scope}) {reason}"));
             }
             return Ok(());
         }
 
-        let deleted: Vec<_> = names.iter().filter_map(|name| key_of(name)).collect();
-        let deletions = trace_deletions(reader, keyspace.point, &deleted, &self.decoding.keys)?;
-        for name in names {
-            let deletion = key_of(name).and_then(|key| deletions.get(key));
+        let deleted = missing.iter().filter_map(|missing| missing.other.as_ref());
+        let deleted: Vec<_> = deleted.map(|(key, _)| key.as_slice()).collect();
+        let deletions = trace_deletions(reader, point, &deleted, &self.decoding.keys)?;
+        for MissingName { name, other } in missing {
+            let deletion = other.as_ref().and_then(|(key, _)| deletions.get(key));
             output::warn(
                 COMMAND,
-                &not_found(&format!("\"{name}\" ({scope})"), keyspace.point, deletion),
+                &not_found(&format!("\"{name}\" ({scope})"), point, deletion),
             );
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! The arguments with which `druid objects`, `druid history` and `druid diff` select objects and keys.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
@@ -12,7 +13,7 @@ use serde_json::Value;
 use thiserror::Error;
 
 use super::key_reader::KeyReadError;
-use crate::restore::keyspace::Keyspace;
+use crate::restore::keyspace::{KeyState, Keyspace};
 
 /// With the store flags, clap assigns the command's first own argument to `STORE`, so the two must not conflict.
 pub(super) fn allow_argument_after_store_flags(argument: clap::Arg) -> clap::Arg {
@@ -90,6 +91,12 @@ impl ObjectSelection {
             .is_some_and(|object| self.query.needs(&object))
     }
 
+    /// Returns whether [`Self::resolve`] may read the value of a key.
+    pub(super) fn may_define_type(&self, key: &[u8]) -> bool {
+        let is_crd = || self.prefixes.parse(key).is_some_and(|it| it.is_crd());
+        self.query.has_types() && is_crd()
+    }
+
     pub(super) fn select<'a>(&self, key: &'a [u8]) -> Option<ObjectKey<'a>> {
         self.prefixes
             .parse(key)
@@ -102,26 +109,23 @@ impl ObjectSelection {
         states: &[&Keyspace],
         keys: &EncryptionKeys,
     ) -> Result<(), ResolveError> {
-        let prefixes = &self.prefixes;
-        let stored = || {
-            states
-                .iter()
-                .flat_map(|state| state.lifecycles().map(move |(key, _)| (*state, key)))
-        };
+        if !self.query.has_types() {
+            return Ok(());
+        }
+        let stored = StoredTypes::find(states, &self.prefixes).map_err(KeyReadError::from)?;
 
         // CRDs are large, so the query decodes them one at a time, and only if it needs them.
         let mut failure = None;
-        let crds = stored()
-            .filter(|(_, key)| prefixes.parse(key).is_some_and(|object| object.is_crd()))
-            .filter_map(|(state, key)| {
-                read_crd(state, key, keys).unwrap_or_else(|error| {
-                    failure = Some(error);
-                    None
-                })
-            });
+        let crds = stored.crds.iter().filter_map(|(keyspace, crd)| {
+            read_crd(keyspace, crd, keys).unwrap_or_else(|error| {
+                failure = Some(error);
+                None
+            })
+        });
+        let examples = stored.example_keys.values();
         let resolved = self
             .query
-            .resolve(stored().filter_map(|(_, key)| prefixes.parse(key)), crds);
+            .resolve(examples.filter_map(|key| self.prefixes.parse(key)), crds);
 
         match failure {
             Some(error) => Err(KeyReadError::from(error).into()),
@@ -130,14 +134,49 @@ impl ObjectSelection {
     }
 }
 
+/// What some keyspaces show about the types of their objects.
+#[derive(Default)]
+struct StoredTypes<'a> {
+    /// One key of each resource.
+    example_keys: BTreeMap<String, Vec<u8>>,
+    crds: Vec<(&'a Keyspace, KeyState)>,
+}
+
+impl<'a> StoredTypes<'a> {
+    fn find(keyspaces: &[&'a Keyspace], prefixes: &Prefixes) -> io::Result<Self> {
+        let mut found = Self::default();
+        for keyspace in keyspaces {
+            for entry in keyspace.entries() {
+                let (key, state) = entry?;
+                let Some(object) = prefixes.parse(&key) else {
+                    continue;
+                };
+
+                if object.is_crd() {
+                    found.crds.push((keyspace, state));
+                }
+                if !found.example_keys.contains_key(object.resource) {
+                    let resource = object.resource.to_owned();
+                    found.example_keys.insert(resource, key);
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
 /// Returns `None` for an undecodable CRD, whose objects still match by their plural name.
-fn read_crd(state: &Keyspace, key: &[u8], keys: &EncryptionKeys) -> io::Result<Option<Value>> {
+fn read_crd(
+    keyspace: &Keyspace,
+    crd: &KeyState,
+    keys: &EncryptionKeys,
+) -> io::Result<Option<Value>> {
     let mut buffer = Vec::new();
-    let Some(record) = state.kept_version(key, &mut buffer)? else {
+    let Some(record) = keyspace.kept_version(crd, &mut buffer)? else {
         return Ok(None);
     };
 
-    let decoded = decode(key, record.value, keys, SizeLimit::Enforced);
+    let decoded = decode(record.key, record.value, keys, SizeLimit::Enforced);
     Ok(decoded.ok().map(|crd| crd.object))
 }
 

@@ -3,7 +3,6 @@
 mod print;
 mod report;
 mod scan;
-mod sort;
 
 use std::ffi::OsString;
 use std::io;
@@ -14,7 +13,9 @@ use druid_backup_core::changes::is_empty_period;
 use druid_backup_core::changes::unescape;
 use druid_backup_core::point::Target;
 use druid_backup_core::timeline::TimelineSelector;
-use druid_backup_core::usage::{Boundaries, Breakdown, KeyHistory, ObjectGroup, Tally};
+use druid_backup_core::usage::{
+    Boundaries, Breakdown, KeyHistory, ObjectGroup, Tally, Version, shared_directory,
+};
 use druid_common::clock;
 use druid_common::text::time;
 use druid_objects::ObjectKey;
@@ -23,10 +24,10 @@ use jiff::Timestamp;
 use thiserror::Error;
 
 use self::report::Report;
-use self::sort::{Merge, Run};
 use super::key_reader::{KeyReadError, KeyReader, TempDirArg};
 use super::output::{self, Format};
 use crate::restore::progress::Observer;
+use crate::sorted::{Merge, Run};
 
 const COMMAND: &str = "usage";
 /// Exit code for a report on a store with corrupt snapshots or a broken chain.
@@ -146,14 +147,16 @@ fn measure(args: &Args, reader: &KeyReader, end: Target) -> Result<Report, KeyRe
 
 fn tally_keys(
     args: &Args,
-    runs: Vec<Run>,
+    runs: Vec<Run<Version>>,
     boundaries: &Boundaries,
     progress: &dyn Observer,
 ) -> io::Result<Breakdown> {
-    let mut merge = Merge::new(runs)?;
+    let bounds = runs.iter().flat_map(|run| &run.bounds).map(Vec::as_slice);
+    let directory = bounds.reduce(shared_directory);
     let prefix = unescape(args.prefix.as_deref().unwrap_or_default().as_bytes());
-    let mut tally = Tally::new(prefix, &merge.shared_directory, args.top.into());
+    let mut tally = Tally::new(prefix, directory.unwrap_or_default(), args.top.into());
 
+    let mut merge = Merge::new(runs)?;
     let mut unreported_bytes = merge.unread_bytes;
     progress.start_stage("adding up the keys", Some(unreported_bytes))?;
 
@@ -161,7 +164,7 @@ fn tally_keys(
     while let Some(next_key) = merge.next_key() {
         next_key.clone_into(&mut key);
         let mut history = KeyHistory::default();
-        while let Some(version) = merge.next_version_of(&key)? {
+        while let Some(version) = merge.next_value_of(&key)? {
             history.push(version, boundaries);
         }
 

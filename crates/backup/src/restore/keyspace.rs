@@ -1,28 +1,39 @@
-//! Replays a chain into an index of selected keys instead of a database. The keys are in memory, and one version of
-//! each is in a temporary file.
+//! Replays a chain into a sorted table of selected keys instead of a database. The table and one version of each key are in
+//! temporary files.
 
+mod indexer;
+mod key_set;
+mod key_state;
 mod records;
 pub(crate) mod rows;
 
-use std::collections::BTreeMap;
+use std::cmp::Ordering;
 use std::io;
+use std::iter::Peekable;
+use std::path::PathBuf;
 
-use druid_backup_core::changes::{Lifecycle, Phase};
 use druid_backup_core::point::{Point, TimeWarning};
 use druid_etcd_format::Revision;
-use druid_etcd_format::mvcc::{KeyValue, RowKey};
+use druid_etcd_format::mvcc::KeyValue;
 
-use self::records::{Records, Slot};
-use self::rows::{RowVisitor, visit_rows};
+use self::indexer::Indexer;
+pub(crate) use self::key_set::KeySet;
+use self::key_state::KeptValue;
+pub(crate) use self::key_state::KeyState;
+use self::records::Records;
+use self::rows::visit_rows;
 use super::database::RestoreError;
 use super::progress::Observer;
 use super::source::RestoreSource;
+use crate::sorted::{Table, TableWriter};
 
 /// What a keyspace keeps of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
     Nothing,
     Key,
+    /// Enough to compare the value with another, without the space to store it.
+    Digest,
     Value,
     /// The value is marked for deletion, so it does not replace the last active version.
     TerminatingValue,
@@ -40,6 +51,8 @@ impl Keep {
 
 pub(crate) type RecordFilter<'a> = &'a dyn Fn(&KeyValue<'_>) -> Keep;
 
+pub(crate) type Entry = (Vec<u8>, KeyState);
+
 #[derive(Debug)]
 pub(crate) struct Keyspace {
     pub(crate) point: Point,
@@ -48,48 +61,9 @@ pub(crate) struct Keyspace {
     pub(crate) is_truncated: bool,
     /// The keys that were deleted up to this revision may be unknown.
     pub(crate) compacted: Revision,
-    index: BTreeMap<Box<[u8]>, IndexEntry>,
+    pub(crate) temp_dir: PathBuf,
+    index: Table<KeyState>,
     records: Records,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct IndexEntry {
-    lifecycle: Lifecycle,
-    slot: Option<Slot>,
-    /// The revision that created the latest object with this key. Meaningless for a deleted key.
-    created: i64,
-    /// When the previous object with this key was deleted, if that is known.
-    predecessor_deleted: Option<Revision>,
-}
-
-impl IndexEntry {
-    fn new(phase: Phase, revision: Revision) -> Self {
-        Self {
-            lifecycle: Lifecycle::new(phase, revision),
-            slot: None,
-            created: 0,
-            predecessor_deleted: None,
-        }
-    }
-
-    fn advance(&mut self, phase: Phase, revision: Revision) {
-        if !self.lifecycle.exists() {
-            self.predecessor_deleted = Some(self.lifecycle.revision);
-        }
-        self.lifecycle.advance(phase, revision);
-    }
-
-    /// Returns when the predecessor of an existing key was deleted, given the key's entry in an earlier state.
-    fn predecessor_deletion(&self, earlier: &Self) -> Option<Revision> {
-        if !earlier.lifecycle.exists() {
-            Some(earlier.lifecycle.revision)
-        } else if earlier.created == self.created {
-            earlier.predecessor_deleted
-        } else {
-            // The revision of a compacted deletion is unknown, but it precedes the creation.
-            Revision::new(self.created - 1)
-        }
-    }
 }
 
 impl Keyspace {
@@ -99,167 +73,148 @@ impl Keyspace {
         filter: RecordFilter<'_>,
         progress: &dyn Observer,
     ) -> Result<Self, RestoreError> {
-        let new_indexer = || {
-            Ok(Indexer {
-                filter,
-                index: BTreeMap::new(),
-                records: Records::create(source.spool)?,
-            })
-        };
-        let visited = visit_rows(source, &new_indexer, progress)?;
+        let visited = visit_rows(source, &|| Indexer::new(filter, source.spool), progress)?;
+        let (index, records) = visited
+            .visitor
+            .finish(progress)
+            .map_err(RestoreError::in_directory(source.spool))?;
 
         Ok(Self {
             point: visited.replayed.point,
             time_warning: visited.replayed.time_warning,
             is_truncated: visited.replayed.lost.is_some(),
             compacted: visited.compacted,
-            index: visited.visitor.index,
-            records: visited.visitor.records,
+            temp_dir: source.spool.to_owned(),
+            index,
+            records,
         })
     }
 
     /// Returns the existing and the deleted keys in ascending order.
-    pub(crate) fn lifecycles(&self) -> impl Iterator<Item = (&[u8], Lifecycle)> {
-        self.index
-            .iter()
-            .map(|(key, entry)| (&**key, entry.lifecycle))
+    pub(crate) fn entries(&self) -> impl Iterator<Item = io::Result<Entry>> + use<> {
+        self.index.entries()
     }
 
-    pub(crate) fn lifecycle(&self, key: &[u8]) -> Option<Lifecycle> {
-        self.index.get(key).map(|entry| entry.lifecycle)
+    /// Searches the table's file, so [`Self::entries`] or [`Self::key_set`] is much faster for many keys.
+    pub(crate) fn state(&self, key: &[u8]) -> io::Result<Option<KeyState>> {
+        self.index.get(key)
     }
 
-    pub(crate) fn contains(&self, key: &[u8]) -> bool {
-        self.lifecycle(key).is_some_and(Lifecycle::exists)
-    }
-
-    /// Returns the existing keys in ascending order.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.lifecycles()
-            .filter(|(_, lifecycle)| lifecycle.exists())
-            .map(|(key, _)| key)
+    /// Returns the keys whose state meets a condition.
+    pub(crate) fn key_set(&self, condition: impl Fn(&KeyState) -> bool) -> io::Result<KeySet> {
+        let mut keys = KeySet::builder();
+        for entry in self.entries() {
+            let (key, state) = entry?;
+            if condition(&state) {
+                keys.insert(&key);
+            }
+        }
+        Ok(keys.finish())
     }
 
     /// Returns the record of an existing key.
-    pub(crate) fn get<'a>(
+    pub(crate) fn record<'a>(
         &self,
-        key: &[u8],
+        state: &KeyState,
         buffer: &'a mut Vec<u8>,
     ) -> io::Result<Option<KeyValue<'a>>> {
-        if !self.contains(key) {
+        if !state.lifecycle.exists() {
             return Ok(None);
         }
-        self.kept_version(key, buffer)
+        self.kept_version(state, buffer)
     }
 
     /// Returns the last active version of a key, even a deleted one, or else a terminating version.
     pub(crate) fn kept_version<'a>(
         &self,
-        key: &[u8],
+        state: &KeyState,
         buffer: &'a mut Vec<u8>,
     ) -> io::Result<Option<KeyValue<'a>>> {
-        let slot = self.index.get(key).and_then(|entry| entry.slot);
-        slot.map(|slot| self.records.read(slot, buffer)).transpose()
+        match state.value {
+            Some(KeptValue::Record(slot)) => self.records.read(slot, buffer).map(Some),
+            Some(KeptValue::Digest(_)) | None => Ok(None),
+        }
     }
 
-    /// Returns whether an earlier state can add to what is known about a key.
-    pub(crate) fn needs_earlier_version(&self, key: &[u8]) -> bool {
-        self.lifecycle(key)
-            .is_none_or(Lifecycle::lacks_active_version)
-    }
-
-    /// Returns whether an existing key was deleted after a revision, and then created again.
-    pub(crate) fn is_recreated_after(&self, key: &[u8], since: Revision) -> bool {
-        self.index.get(key).is_some_and(|entry| {
-            entry.lifecycle.exists() && entry.predecessor_deleted > Some(since)
-        })
-    }
-
-    /// Returns whether an earlier state can change the result of [`Self::is_recreated_after`].
-    pub(crate) fn may_have_predecessor(&self, key: &[u8], since: Revision) -> bool {
-        self.index.get(key).is_some_and(|entry| {
-            let is_new = entry.lifecycle.exists() && entry.created > since.get();
-            is_new && entry.predecessor_deleted.is_none()
-        })
+    /// Returns each key of two keyspaces in ascending order, with its state in both.
+    pub(crate) fn join(
+        earlier: &Self,
+        later: &Self,
+    ) -> impl Iterator<Item = io::Result<JoinedKey>> + use<> {
+        let mut earlier = earlier.entries().peekable();
+        let mut later = later.entries().peekable();
+        std::iter::from_fn(move || next_joined(&mut earlier, &mut later).transpose())
     }
 
     /// Adds what the compaction has removed, from a state before that compaction. The filter of that state must not
     /// have kept a key that the filter of this keyspace has rejected, because such a key would count as deleted.
     pub(crate) fn prepend(&mut self, earlier: &Self) -> io::Result<()> {
-        let mut buffer = Vec::new();
-
-        for (key, earlier_entry) in &earlier.index {
-            if let Some(entry) = self.index.get_mut(key)
-                && entry.lifecycle.exists()
-                && entry.predecessor_deleted.is_none()
-            {
-                entry.predecessor_deleted = entry.predecessor_deletion(earlier_entry);
+        let mut index = TableWriter::new(&self.temp_dir)?;
+        for joined in Self::join(earlier, self) {
+            let joined = joined?;
+            let state = match &joined.earlier {
+                Some(before) => Some(self.continue_key(earlier, before, joined.later)?),
+                None => joined.later,
+            };
+            if let Some(state) = state {
+                index.push(&joined.key, &state)?;
             }
-
-            let before = earlier_entry.lifecycle;
-            let known = self.index.get(key).copied();
-            // The revision of a compacted deletion is unknown, but the compaction revision is its upper bound.
-            let mut entry = known.unwrap_or(IndexEntry::new(Phase::Deleted, self.compacted));
-
-            if before.exists() && entry.lifecycle.lacks_active_version() {
-                entry
-                    .lifecycle
-                    .continue_from(before, earlier.point.revision);
-            } else if known.is_none() {
-                entry.lifecycle = before;
-            } else {
-                continue;
-            }
-
-            if let Some(record) = earlier.kept_version(key, &mut buffer)? {
-                entry.slot = Some(self.records.write(&record, entry.slot)?);
-            }
-            self.index.insert(key.clone(), entry);
         }
 
+        self.index = index.finish()?;
         self.compacted = earlier.compacted;
         Ok(())
     }
-}
 
-struct Indexer<'a> {
-    filter: RecordFilter<'a>,
-    index: BTreeMap<Box<[u8]>, IndexEntry>,
-    records: Records,
-}
+    /// Completes what is `known` about a key with the state that it had `before`, in the keyspace `earlier`.
+    fn continue_key(
+        &mut self,
+        earlier: &Self,
+        before: &KeyState,
+        known: Option<KeyState>,
+    ) -> io::Result<KeyState> {
+        // The revision of a compacted deletion is unknown, but the compaction revision is its upper bound.
+        let mut state = known.unwrap_or(KeyState::deleted_at(self.compacted));
+        state.learn_predecessor(before);
 
-impl RowVisitor for Indexer<'_> {
-    fn visit(&mut self, row: RowKey, record: &KeyValue<'_>) -> io::Result<()> {
-        let keep = (self.filter)(record);
-
-        // A filter that selects by value cannot recognize a deletion, which has none.
-        let deletes_kept_key = row.is_tombstone() && self.index.contains_key(record.key);
-        if keep == Keep::Nothing && !deletes_kept_key {
-            return Ok(());
-        }
-
-        let phase = if row.is_tombstone() {
-            Phase::Deleted
-        } else if keep == Keep::TerminatingValue {
-            Phase::Terminating
+        if before.lifecycle.exists() && state.lifecycle.lacks_active_version() {
+            state
+                .lifecycle
+                .continue_from(before.lifecycle, earlier.point.revision);
+        } else if known.is_none() {
+            state.lifecycle = before.lifecycle;
         } else {
-            Phase::Active
-        };
-        let entry = self
-            .index
-            .entry(record.key.into())
-            .and_modify(|entry| entry.advance(phase, row.main()))
-            .or_insert(IndexEntry::new(phase, row.main()));
-        entry.created = record.create_revision;
-
-        let keeps_value = match phase {
-            Phase::Active => keep == Keep::Value,
-            Phase::Terminating => entry.lifecycle.lacks_active_version(),
-            Phase::Deleted => false,
-        };
-        if keeps_value {
-            entry.slot = Some(self.records.write(record, entry.slot)?);
+            return Ok(state);
         }
-        Ok(())
+
+        if let Some(record) = earlier.kept_version(before, &mut Vec::new())? {
+            state.value = Some(KeptValue::Record(self.records.write(&record, None)?));
+        }
+        Ok(state)
     }
+}
+
+pub(crate) struct JoinedKey {
+    pub(crate) key: Vec<u8>,
+    pub(crate) earlier: Option<KeyState>,
+    pub(crate) later: Option<KeyState>,
+}
+
+fn next_joined<I: Iterator<Item = io::Result<Entry>>>(
+    earlier: &mut Peekable<I>,
+    later: &mut Peekable<I>,
+) -> io::Result<Option<JoinedKey>> {
+    let order = match (earlier.peek(), later.peek()) {
+        (Some(Ok((one, _))), Some(Ok((other, _)))) => one.cmp(other),
+        // Taking from both sides reports an error, or continues with the side that has not ended.
+        _ => Ordering::Equal,
+    };
+    let (earlier_key, earlier) = earlier.next_if(|_| order.is_le()).transpose()?.unzip();
+    let (later_key, later) = later.next_if(|_| order.is_ge()).transpose()?.unzip();
+
+    Ok(earlier_key.or(later_key).map(|key| JoinedKey {
+        key,
+        earlier,
+        later,
+    }))
 }

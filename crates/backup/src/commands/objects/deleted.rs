@@ -144,23 +144,24 @@ pub(super) fn report(
     };
 
     let mut buffer = Vec::new();
-    for (key, lifecycle) in candidates.keyspace.lifecycles() {
+    for entry in candidates.keyspace.entries() {
+        let (key, state) = &entry?;
         let Some(object) = request.selection.select(key) else {
             continue;
         };
-        if candidates.keyspace.is_recreated_after(key, since)
-            && let Some(record) = candidates.keyspace.get(key, &mut buffer)?
+        if state.is_recreated_after(since)
+            && let Some(record) = candidates.keyspace.record(state, &mut buffer)?
             && is_recreation_relevant(request, &object, &record)
         {
             // The user decides on each of these objects, so each is named.
             problems.warn(key, &Shortfall::ExistsAgain);
         }
 
-        let Some(shortfall) = Shortfall::from_lifecycle(&object, lifecycle, since) else {
+        let Some(shortfall) = Shortfall::from_lifecycle(&object, state.lifecycle, since) else {
             continue;
         };
 
-        match candidates.keyspace.kept_version(key, &mut buffer)? {
+        match candidates.keyspace.kept_version(state, &mut buffer)? {
             Some(record) if request.is_excluded_by_labels(&record) => {}
             // Some pod is terminating at almost any time, and no other object is missing because of it.
             Some(_) if !object.has_content() => problems.warn_grouped(key, &shortfall),

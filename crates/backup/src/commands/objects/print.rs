@@ -32,18 +32,21 @@ pub(super) enum Layout {
 pub(super) struct Columns([usize; 5]);
 
 impl Columns {
-    pub(super) fn fit<'a>(keys: impl Iterator<Item = ObjectKey<'a>>, has_namespaces: bool) -> Self {
-        let [mut namespace, mut type_name, mut name, ..] = HEADER.map(str::len);
-        for key in keys {
-            namespace = namespace.max(key.namespace.map_or(0, str::len));
-            type_name = type_name.max(key.type_name().len());
-            name = name.max(key.name.len());
-        }
-        if !has_namespaces {
-            namespace = 0;
-        }
+    pub(super) fn new(has_namespaces: bool) -> Self {
+        let [namespace, type_name, name, ..] = HEADER.map(str::len);
+        let namespace = if has_namespaces { namespace } else { 0 };
+        Self([namespace, type_name, name, TIME_WIDTH, 1])
+    }
 
-        Self([namespace, type_name, name, TIME_WIDTH, 1].map(|width| width.min(MAX_COLUMN_WIDTH)))
+    pub(super) fn widen_for(&mut self, key: &ObjectKey<'_>) {
+        let namespace = key.namespace.unwrap_or_default();
+        let needed = [namespace.len(), key.type_name().len(), key.name.len()];
+
+        for (width, needed) in self.0.iter_mut().zip(needed) {
+            if *width > 0 {
+                *width = needed.clamp(*width, MAX_COLUMN_WIDTH);
+            }
+        }
     }
 
     fn row(self, cells: [&str; 5]) -> Line {

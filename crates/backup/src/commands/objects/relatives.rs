@@ -2,6 +2,7 @@
 
 use std::io;
 
+use druid_backup_core::changes::Lifecycle;
 use druid_etcd_format::Revision;
 use druid_objects::{ObjectKey, Prefixes, Relative, Shortfall, first_helm_record};
 
@@ -13,11 +14,12 @@ pub(super) fn judge(
     prefixes: &Prefixes,
     object: &ObjectKey<'_>,
     key: &[u8],
+    lifecycle: Lifecycle,
 ) -> io::Result<Option<Shortfall>> {
-    let deleted = match keyspace.lifecycle(key) {
-        Some(lifecycle) if !lifecycle.exists() => lifecycle.revision,
-        Some(_) | None => return Ok(None),
-    };
+    if lifecycle.exists() {
+        return Ok(None);
+    }
+    let deleted = lifecycle.revision;
 
     if let Some(first_key) = first_helm_record(object, key)
         && let Some(first) = find(keyspace, &first_key)?
@@ -37,12 +39,15 @@ pub(super) fn judge(
 }
 
 fn find(keyspace: &Keyspace, key: &[u8]) -> io::Result<Option<Relative>> {
+    let Some(state) = keyspace.state(key)? else {
+        return Ok(None);
+    };
     let mut buffer = Vec::new();
-    let record = keyspace.kept_version(key, &mut buffer)?;
+    let record = keyspace.kept_version(&state, &mut buffer)?;
 
     Ok(record.and_then(|record| {
         Some(Relative {
-            lifecycle: keyspace.lifecycle(key)?,
+            lifecycle: state.lifecycle,
             created: Revision::new(record.create_revision)?,
         })
     }))

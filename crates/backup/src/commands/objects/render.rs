@@ -16,6 +16,8 @@ use super::{COMMAND, Candidates, Request, relatives};
 use crate::commands::decoding::Problems;
 use crate::commands::key_reader::KeyReadError;
 use crate::commands::output;
+use crate::restore::keyspace::KeyState;
+use crate::sorted::{Merge, Sorter};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum ObjectFormat {
@@ -35,16 +37,8 @@ pub(super) fn print(
     candidates: &Candidates,
     problems: &mut Problems,
 ) -> Result<Counts, KeyReadError> {
-    let mut objects: Vec<_> = candidates
-        .keys()
-        .filter_map(|key| Some((request.selection.select(key)?, key)))
-        .collect();
-    objects.sort_unstable();
-    if request.args.export {
-        objects.sort_by_cached_key(|(object, _)| Export::position(object));
-    }
-
-    let layout = layout(request, objects.iter().map(|(object, _)| *object));
+    let mut objects = SortedObjects::new(request, candidates)?;
+    let layout = layout(request, &objects);
     let mut renderer = Renderer {
         request,
         problems,
@@ -54,8 +48,11 @@ pub(super) fn print(
 
     let mut selected = 0;
     let mut buffer = Vec::new();
-    for (object, key) in objects {
-        let Some(record) = candidates.keyspace.kept_version(key, &mut buffer)? else {
+    while let Some(state) = objects.states.next_value()? {
+        let Some(record) = candidates.keyspace.kept_version(&state, &mut buffer)? else {
+            continue;
+        };
+        let Some(object) = request.selection.select(record.key) else {
             continue;
         };
         if request.is_excluded_by_labels(&record) {
@@ -70,7 +67,8 @@ pub(super) fn print(
                 &candidates.keyspace,
                 &request.selection.prefixes,
                 &object,
-                key,
+                record.key,
+                state.lifecycle,
             )?
         } else {
             None
@@ -91,13 +89,51 @@ pub(super) fn print(
     })
 }
 
-fn layout<'a>(request: &Request, objects: impl ExactSizeIterator<Item = ObjectKey<'a>>) -> Layout {
+/// The selected objects in the order of the output.
+struct SortedObjects {
+    states: Merge<KeyState>,
+    count: u64,
+    columns: Columns,
+}
+
+impl SortedObjects {
+    fn new(request: &Request, candidates: &Candidates) -> io::Result<Self> {
+        let mut sorter = Sorter::new(&candidates.keyspace.temp_dir)?;
+        let mut count = 0;
+        let mut columns = Columns::new(request.args.objects.is_all_namespaces());
+
+        let mut sort_key = Vec::new();
+        for entry in candidates.entries() {
+            let (key, state) = entry?;
+            let Some(object) = request.selection.select(&key) else {
+                continue;
+            };
+            count += 1;
+            columns.widen_for(&object);
+
+            sort_key.clear();
+            if request.args.export {
+                sort_key.extend(Export::position(&object));
+            }
+            object.write_sort_key(&mut sort_key);
+            sorter.push(&sort_key, &state)?;
+        }
+
+        Ok(Self {
+            states: Merge::new(sorter.finish()?)?,
+            count,
+            columns,
+        })
+    }
+}
+
+fn layout(request: &Request, objects: &SortedObjects) -> Layout {
     let args = &request.args;
-    let is_single = request.selection.query.names().len() == 1 && objects.len() <= 1;
+    let is_single = request.selection.query.names().len() == 1 && objects.count <= 1;
 
     match args.output {
         None | Some(ObjectFormat::Yaml) if args.export => Layout::YamlExport,
-        None => Layout::Table(Columns::fit(objects, args.objects.is_all_namespaces())),
+        None => Layout::Table(objects.columns),
         Some(ObjectFormat::Name) => Layout::Names,
         Some(ObjectFormat::Yaml) if is_single => Layout::Yaml,
         Some(ObjectFormat::Yaml) => Layout::YamlList,

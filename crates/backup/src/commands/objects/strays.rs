@@ -33,18 +33,17 @@ pub(super) fn report(
     let selection = &request.selection;
     let mut buffer = Vec::new();
 
-    for key in candidates
-        .keys()
-        .filter(|key| selection.select(key).is_none())
-    {
-        if let Some(record) = candidates.keyspace.kept_version(key, &mut buffer)?
+    for entry in candidates.entries() {
+        let (key, state) = entry?;
+        if selection.select(&key).is_none()
+            && let Some(record) = candidates.keyspace.kept_version(&state, &mut buffer)?
             && let Some(shortfall) = shortfall(request, &selection.query, &record)
             && !request.is_excluded_by_labels(&record)
         {
             if request.args.export {
-                problems.report_grouped(key, &shortfall);
+                problems.report_grouped(&key, &shortfall);
             } else {
-                problems.warn_grouped(key, &shortfall);
+                problems.warn_grouped(&key, &shortfall);
             }
         }
     }

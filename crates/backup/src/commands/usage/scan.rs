@@ -13,11 +13,11 @@ use druid_etcd_format::mvcc::{KeyValue, RowKey, bucket};
 use druid_store::ErrorKind;
 use jiff::Timestamp;
 
-use super::sort::{Run, Sorter};
 use crate::restore::database::{Output, Replayed, RestoreError, Values, replay_into};
 use crate::restore::progress::Observer;
 use crate::restore::read::{self, ReadError};
 use crate::restore::source::RestoreSource;
+use crate::sorted::{Run, Sorter};
 
 pub(super) struct Scanned {
     pub(super) end_chain: Replayed,
@@ -25,7 +25,7 @@ pub(super) struct Scanned {
     pub(super) start: Moment,
     pub(super) end: Moment,
     pub(super) boundaries: Boundaries,
-    pub(super) runs: Vec<Run>,
+    pub(super) runs: Vec<Run<Version>>,
     pub(super) notes: Vec<Note>,
 }
 
@@ -115,7 +115,7 @@ fn notes_on_end(replayed: &Replayed) -> Vec<Note> {
 
 struct Scanner<'a> {
     progress: &'a dyn Observer,
-    runs: Vec<Run>,
+    runs: Vec<Run<Version>>,
     notes: Vec<Note>,
 }
 
@@ -136,7 +136,7 @@ impl Scanner<'_> {
             open: &|| {
                 Ok(VersionSink {
                     chain,
-                    sorter: Sorter::new(source.spool),
+                    sorter: Sorter::new(source.spool)?,
                     in_history: false,
                 })
             },
@@ -217,7 +217,7 @@ impl Scanner<'_> {
             .start_stage("reading earlier delta snapshots", stored_bytes)
             .map_err(spool_error)?;
 
-        let mut sorter = Sorter::new(source.spool);
+        let mut sorter = Sorter::new(source.spool).map_err(spool_error)?;
         let mut missing = Vec::new();
         let mut reached = start;
         for slice in slices {
@@ -253,27 +253,27 @@ fn read_slice(
     source: &RestoreSource<'_>,
     slice: &Slice,
     last: i64,
-    sorter: &mut Sorter<'_>,
+    sorter: &mut Sorter<Version>,
 ) -> Result<(), ReadError> {
     read::events(source.runtime, source.location, &slice.object, |event| {
         if !slice.revisions.contains(&event.revision) || event.revision.get() > last {
             return Ok(());
         }
         sorter
-            .push(event.key, Version::from_earlier_delta(event))
+            .push(event.key, &Version::from_earlier_delta(event))
             .map_err(ReadError::Spool)
     })?;
     Ok(())
 }
 
 /// Receives a replay in place of a database.
-struct VersionSink<'a> {
+struct VersionSink {
     chain: VersionSource,
-    sorter: Sorter<'a>,
+    sorter: Sorter<Version>,
     in_history: bool,
 }
 
-impl Sink for VersionSink<'_> {
+impl Sink for VersionSink {
     type Error = DrainError<io::Error>;
 
     fn bucket(&mut self, name: &[u8]) -> Result<(), Self::Error> {
@@ -290,7 +290,7 @@ impl Sink for VersionSink<'_> {
         {
             let version = Version::from_record(self.chain, row_key.main().get(), &record);
             self.sorter
-                .push(record.key, version)
+                .push(record.key, &version)
                 .map_err(DrainError::Drain)?;
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! A temporary file with one record per key. A new version overwrites the old one, so the size of the file does not
-//! depend on how often the keys are written.
+//! A temporary file of records. A new version can overwrite the old one, so that the size of the file does not depend on how
+//! often a key is written.
 
 use std::fs::File;
 use std::io;
@@ -7,11 +7,12 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use druid_etcd_format::mvcc::KeyValue;
+use serde::{Deserialize, Serialize};
 
 use crate::restore::read::PIECE;
 
 /// The place of a record.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Slot {
     offset: usize,
     length: usize,
