@@ -6,35 +6,24 @@
 //!
 //! Symbolic links are followed. Deleting a linked object removes only the link.
 
+mod upload;
 mod walk;
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
-use druid_common::clock;
-use druid_common::files::writeback;
-use druid_common::random::random_number;
-use tokio::sync::mpsc;
 
+use self::upload::{Uploads, is_upload};
 use self::walk::{require_no_broken_link, walk};
 use super::exclusions::ExcludeTag;
-use super::{Body, ErrorKind, Listed, Piece, Store, StoreError, StoreFuture};
-
-/// Name prefix of temporary files. It contains no `-`, so no tool mistakes such a file for a snapshot.
-const UPLOAD: &str = ".upload~";
-
-/// Number of random hexadecimal digits after the prefix.
-const UPLOAD_DIGITS: usize = 16;
-
-/// A temporary file that is unmodified for this long was left by a crashed process.
-const DEAD_UPLOAD: Duration = Duration::from_hours(1);
+use super::{Body, ErrorKind, Listed, Store, StoreError, StoreFuture};
 
 /// Timeout for a file system operation.
 const DEADLINE: Duration = Duration::from_mins(1);
@@ -43,6 +32,7 @@ const DEADLINE: Duration = Duration::from_mins(1);
 pub struct Local {
     root: PathBuf,
     deadline: Duration,
+    uploads: Arc<Uploads>,
 }
 
 impl Local {
@@ -51,6 +41,7 @@ impl Local {
         Self {
             root,
             deadline: DEADLINE,
+            uploads: Arc::default(),
         }
     }
 
@@ -127,10 +118,11 @@ impl Store for Local {
     fn put<'a>(&'a self, key: &'a str, body: Body) -> StoreFuture<'a, u64> {
         Box::pin(async move {
             let path = self.path("write", key)?;
-            let root = self.root.clone();
+            let uploads = Arc::clone(&self.uploads);
             let given_up = CancelOnDrop(Arc::new(AtomicBool::new(false)));
             let flag = Arc::clone(&given_up.0);
-            let work = tokio::task::spawn_blocking(move || write(&root, &path, body.pieces, &flag));
+            let work =
+                tokio::task::spawn_blocking(move || uploads.write(&path, body.pieces, &flag));
             // There is no timeout: writes and syncs cannot be canceled, and the producer controls how fast data
             // arrives.
             match work.await {
@@ -211,63 +203,6 @@ fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// Writes the object to a temporary file, then renames it.
-fn write(
-    root: &Path,
-    path: &Path,
-    pieces: mpsc::Receiver<Piece>,
-    given_up: &AtomicBool,
-) -> Result<u64, ErrorKind> {
-    let directory = path.parent().unwrap_or(root);
-    create_dir(directory).map_err(|error| create_error(directory, &error))?;
-    // Cleanup is best effort. A later upload retries it.
-    let _ = remove_dead_uploads(directory, clock::now().into());
-    let beside = directory.join(format!(
-        "{UPLOAD}{:0width$x}",
-        random_number(),
-        width = UPLOAD_DIGITS
-    ));
-    let written = write_to(&beside, pieces, given_up).and_then(|bytes| {
-        let named = fs::rename(&beside, path).and_then(|()| sync(directory));
-        named.map_err(|error| of_io(&error))?;
-        Ok(bytes)
-    });
-    if written.is_err() {
-        // Report the original error, not a cleanup failure.
-        let _ = fs::remove_file(&beside);
-    }
-    written
-}
-
-fn write_to(
-    beside: &Path,
-    mut pieces: mpsc::Receiver<Piece>,
-    given_up: &AtomicBool,
-) -> Result<u64, ErrorKind> {
-    let opened = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(beside);
-    let file = opened.map_err(|error| of_io(&error))?;
-    let write_pieces = || {
-        let mut bytes = 0;
-        loop {
-            match pieces.blocking_recv() {
-                Some(Piece::Bytes(piece)) => {
-                    (&file).write_all(&piece).map_err(|error| of_io(&error))?;
-                    bytes += piece.len() as u64;
-                }
-                Some(Piece::End) if !given_up.load(Ordering::Relaxed) => return Ok(bytes),
-                Some(Piece::End) | None => return Err(ErrorKind::Abandoned),
-            }
-        }
-    };
-    let bytes = writeback::during(&file, write_pieces, |error| of_io(&error))?;
-    file.sync_all().map_err(|error| of_io(&error))?;
-    Ok(bytes)
-}
-
 /// Creates a directory and its parents, syncing each before it is used.
 fn create_dir(directory: &Path) -> io::Result<()> {
     match fs::metadata(directory) {
@@ -289,31 +224,6 @@ fn create_dir(directory: &Path) -> io::Result<()> {
 /// Syncs a directory's entries to disk.
 fn sync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
-}
-
-/// Returns whether a name matches the pattern of temporary files exactly.
-fn is_upload(name: &str) -> bool {
-    let digit = |it: char| it.is_ascii_digit() || ('a'..='f').contains(&it);
-    name.strip_prefix(UPLOAD)
-        .is_some_and(|it| it.len() == UPLOAD_DIGITS && it.chars().all(digit))
-}
-
-/// Removes temporary files left by crashed processes.
-fn remove_dead_uploads(directory: &Path, now: SystemTime) -> io::Result<()> {
-    // The host's clock may be ahead of a file server's.
-    let now = now.min(fs::metadata(directory)?.modified()?);
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        if !entry.file_name().to_str().is_some_and(is_upload) {
-            continue;
-        }
-        let file = entry.metadata()?;
-        let age = now.duration_since(file.modified()?).unwrap_or_default();
-        if file.is_file() && age > DEAD_UPLOAD {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

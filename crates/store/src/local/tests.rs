@@ -4,8 +4,11 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::process::Command;
 
 use tempfile::TempDir;
+use tokio::sync::mpsc;
 
+use super::upload::{DEAD_UPLOAD, remove_dead_uploads};
 use super::*;
+use crate::Piece;
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
@@ -140,7 +143,7 @@ fn only_stale_upload_files_are_removed() {
         "Full-00000000-00000010-1700000000",
     ];
     for name in stay.iter().chain([&gone]) {
-        fs::write(dir.path().join(name), "x").unwrap();
+        fs::write(dir.path().join(name), "").unwrap();
     }
     let inside = dir.path().join(".upload~fedcba9876543210");
     fs::create_dir(&inside).unwrap();
@@ -164,6 +167,31 @@ fn only_stale_upload_files_are_removed() {
     for name in stay {
         assert!(dir.path().join(name).exists(), "{name}");
     }
+}
+
+#[tokio::test]
+async fn next_upload_removes_the_file_of_a_killed_one_but_not_of_a_running_one() {
+    let dir = TempDir::new().unwrap();
+    let (to_running, pieces) = mpsc::channel(1);
+    let running = Local::new(dir.path().to_owned());
+    let running = running.put("running", Body::new(pieces, None));
+
+    let killed = dir.path().join(".upload~0123456789abcdef");
+    let next = async {
+        // The third piece is accepted only after the first was written.
+        for _ in 0..3 {
+            to_running.send(Piece::Bytes("x".into())).await.unwrap();
+        }
+        fs::write(&killed, "x").unwrap();
+
+        let next = Local::new(dir.path().to_owned());
+        next.put("next", body(&[Piece::End])).await.unwrap();
+        to_running.send(Piece::End).await.unwrap();
+    };
+
+    let (running, ()) = tokio::join!(running, next);
+    assert_eq!(running, Ok(3));
+    assert!(!killed.exists());
 }
 
 #[tokio::test]
