@@ -508,7 +508,7 @@ mod tests {
 
     #[test]
     fn latest_chain_of_a_released_sidecar_is_not_an_empty_catalog() {
-        let body = druid_sidecar_core::snapshot::latest(None, Vec::new()).to_string();
+        let body = druid_sidecar_core::snapshot::latest(None, std::iter::empty());
         let result = parse_catalog(body.as_bytes());
         assert!(
             matches!(result, Err(QueryError::CatalogUnsupported)),

@@ -71,13 +71,18 @@ pub fn place(key: &Key, prefix: &Prefix, root: Option<&str>) -> String {
 }
 
 /// Returns the response of `/snapshot/latest`: the latest full snapshot and its delta snapshots.
-pub fn latest(full: Option<&Value>, deltas: Vec<Value>) -> Value {
+///
+/// Each description becomes text at once, because thousands of them as values would need several times the memory.
+pub fn latest(full: Option<&Value>, deltas: impl Iterator<Item = Value>) -> String {
+    let deltas: Vec<String> = deltas.map(|delta| delta.to_string()).collect();
     let deltas = if deltas.is_empty() {
-        Value::Null
+        Value::Null.to_string()
     } else {
-        deltas.into()
+        format!("[{}]", deltas.join(","))
     };
-    json!({"fullSnapshot": full, "deltaSnapshots": deltas})
+
+    let full = full.unwrap_or(&Value::Null);
+    format!(r#"{{"fullSnapshot":{full},"deltaSnapshots":{deltas}}}"#)
 }
 
 #[cfg(test)]
@@ -149,8 +154,8 @@ mod tests {
     #[test]
     fn missing_snapshots_serialize_as_null() {
         assert_eq!(
-            latest(None, Vec::new()),
-            json!({"fullSnapshot": null, "deltaSnapshots": null})
+            latest(None, std::iter::empty()),
+            r#"{"fullSnapshot":null,"deltaSnapshots":null}"#
         );
     }
 }

@@ -1,5 +1,8 @@
 //! The sidecar's HTTP routes. The responses are compatible with etcd-backup-restore.
 
+mod listings;
+mod shared_response;
+
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +28,7 @@ use serde_json::{Value, json};
 use thiserror::Error;
 use tokio::sync::watch;
 
+use self::listings::Listings;
 use super::api_server::ApiServer;
 use super::auth::service_gate::ServiceGate;
 use super::clients::Clients;
@@ -89,6 +93,7 @@ pub(crate) struct Api {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) refresh: Refresh,
     pub(crate) snapshots: Option<Arc<MemberSnapshots>>,
+    pub(crate) listings: Listings,
     pub(crate) delegate: Arc<Delegate>,
     pub(crate) metrics: SharedMetrics,
 }
@@ -332,60 +337,6 @@ impl Api {
         &self.initialization.initializer().seed
     }
 
-    /// Checks the store's access settings locally. All members use the same store.
-    async fn access(&self) -> ServerResponse {
-        let Some(snapshots) = &self.snapshots else {
-            return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
-        };
-        to_response(snapshots.access().await)
-    }
-
-    /// Forwards the request to the leader's sidecar, which knows the digests of its uploads. If that sidecar is
-    /// unreachable, lists the store locally.
-    async fn latest(&self, request: &Request<()>) -> ServerResponse {
-        let Some(snapshots) = &self.snapshots else {
-            return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
-        };
-        if !self.is_leader().await && !request.headers().contains_key(delegate::HEADER) {
-            match self
-                .delegate
-                .try_forward(SidecarRoute::LatestSnapshots.path())
-                .await
-            {
-                Ok(answer) => return answer,
-                Err(why) => tracing::info!(
-                    why = why.to_string(),
-                    "forwarding to the leader failed; listing the store locally"
-                ),
-            }
-        }
-        to_response(snapshots.latest().await)
-    }
-
-    /// Lists the whole store locally, so that the listing is also available after quorum loss.
-    async fn catalog(&self, detail: &str) -> ServerResponse {
-        let Some(snapshots) = &self.snapshots else {
-            return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
-        };
-        let Some(detail) = Detail::parse(detail) else {
-            let why = "invalid parameter: use catalog=summary or catalog=all\n";
-            return serve::text(StatusCode::BAD_REQUEST, why);
-        };
-
-        // A member with unreadable data can still list the store.
-        let cluster = self.data().cluster_id().await.unwrap_or_default();
-        let catalog = match snapshots.catalog(cluster, detail).await {
-            Ok(catalog) => catalog,
-            Err(error) => return internal_error(error),
-        };
-
-        // An intermediate `Value` would need several times the memory for thousands of snapshots.
-        match serde_json::to_string(&catalog) {
-            Ok(body) => serve::reply(StatusCode::OK, JSON, body),
-            Err(error) => internal_error(error),
-        }
-    }
-
     /// Tells `start-etcd` whether the member may enter the client Service.
     async fn service_gates(&self) -> ServerResponse {
         if let Err(why) = self.service_gate.check().await {
@@ -566,19 +517,20 @@ const INVALID_TARGET: &str =
 const NO_STORE: &str = "no backup store is configured; set --storage-provider\n";
 
 fn to_response(answer: Result<Value, NoSnapshot>) -> ServerResponse {
-    match answer {
-        Ok(body) => json(StatusCode::OK, &body),
-        Err(why @ NoSnapshot::Failed(_)) => {
-            serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{why}\n"))
-        }
-        Err(NoSnapshot::Damaged(damage)) => {
+    answer.map_or_else(refusal, |body| json(StatusCode::OK, &body))
+}
+
+fn refusal(why: NoSnapshot) -> ServerResponse {
+    match why {
+        NoSnapshot::Failed(_) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{why}\n")),
+        NoSnapshot::Damaged(damage) => {
             let mut answer = serve::text(StatusCode::UNPROCESSABLE_ENTITY, format!("{damage}\n"));
             if let Ok(code) = HeaderValue::try_from(damage.defect().code()) {
                 answer.headers_mut().insert(ERROR_CODE_HEADER, code);
             }
             answer
         }
-        Err(why @ (NoSnapshot::Busy | NoSnapshot::Unavailable(_))) => {
+        NoSnapshot::Busy | NoSnapshot::Unavailable(_) => {
             let mut answer = serve::text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"));
             let headers = answer.headers_mut();
             headers.insert(RETRY_AFTER, HeaderValue::from(snapshot_error::RETRY_AFTER));

@@ -366,6 +366,7 @@ impl Shared {
     ) -> Api {
         Api {
             refresh,
+            listings: <_>::default(),
             source: self.source.clone(),
             clients: Arc::clone(&self.clients),
             lease_uid: <_>::default(),

@@ -1,5 +1,6 @@
 //! Adapts the snapshotter to the sidecar's HTTP API, Leases and shutdown.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -111,18 +112,23 @@ impl MemberSnapshots {
     }
 
     /// Returns the latest snapshot chain, as the body for `/snapshot/latest`.
-    pub(crate) async fn latest(&self) -> Result<Value, NoSnapshot> {
+    pub(crate) async fn latest(&self) -> Result<String, NoSnapshot> {
         let request = tokio::time::timeout(self.deadlines.quick, self.handle.latest()).await;
         let (listing, listed) = request
             .map_err(|_| SnapshotFailure::ListingTimedOut)?
             .map_err(SnapshotFailure::Store)?;
+
+        let immutable_until: BTreeMap<String, Timestamp> = listed
+            .into_iter()
+            .filter_map(|object| Some((object.key, object.immutable_until?)))
+            .collect();
         let describe_object = |object: &Object| {
-            let key = object.key.to_string();
-            let found = listed.iter().find(|it| it.key == key);
-            self.describe_object(object, found.and_then(|it| it.immutable_until))
+            let until = immutable_until.get(&object.key.to_string());
+            self.describe_object(object, until.copied())
         };
+
         let (full, deltas) = listing.tail();
-        let deltas: Vec<Value> = deltas.iter().map(describe_object).collect();
+        let deltas = deltas.iter().map(describe_object);
         Ok(snapshot::latest(full.map(describe_object).as_ref(), deltas))
     }
 
@@ -147,11 +153,7 @@ impl MemberSnapshots {
             self.verifier.writer.as_deref(),
             cluster,
         );
-
-        // Planning a restore for each range of a large store would delay the Lease renewals.
-        tokio::task::spawn_blocking(move || Catalog::new(&listing, &known, current, detail))
-            .await
-            .map_err(SnapshotFailure::Panicked)
+        Ok(Catalog::new(&listing, &known, current, detail))
     }
 
     /// Takes a full snapshot, and returns the body for `/snapshot/full`.
