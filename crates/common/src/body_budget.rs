@@ -5,7 +5,7 @@ use std::error::Error;
 use std::pin::pin;
 
 use bytes::{Bytes, BytesMut};
-use http_body_util::{BodyExt as _, Limited};
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::Body;
 use tokio::sync::Semaphore;
 
@@ -31,6 +31,12 @@ where
     let mut whole = BytesMut::new();
     let mut capacity = None;
     while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| {
+            if error.is::<LengthLimitError>() {
+                return format!("the body is larger than the limit of {max_bytes} bytes").into();
+            }
+            error
+        });
         let Ok(data) = frame?.into_data() else {
             continue;
         };

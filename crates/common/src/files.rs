@@ -1,6 +1,7 @@
-//! File helpers: atomic writes, ownership, change detection, positional reads, scratch files, free space and early writeback.
+//! File helpers: atomic writes, bounded reads, ownership, change detection, positional reads, scratch files, free space and early writeback.
 
 pub mod atomic;
+pub mod bounded;
 pub mod chown;
 pub mod read_at;
 pub mod scratch;

@@ -10,21 +10,25 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use serde_saphyr::budget::BudgetBreach;
 use serde_saphyr::{Budget, DuplicateKeyPolicy, Error, Options};
 
 use crate::clock;
+use crate::files::bounded::read_small;
 
 /// `serde_json` reads up to 128 levels, and a `List` adds two.
 const MAX_MANIFEST_DEPTH: usize = 130;
+
+const TOO_MANY_ALIASES: &str = "the input exceeds the limit for aliases and anchors";
 
 /// Parses the value of a flag.
 pub fn time(text: &str) -> Result<Timestamp, ParseTimeError> {
     parse_time(text, clock::now(), TimeZone::system())
 }
 
-/// Reads a text file in UTF-8, or in UTF-16 with a byte order mark.
+/// Reads a small text file in UTF-8, or in UTF-16 with a byte order mark.
 pub fn read(path: &Path) -> io::Result<String> {
-    decode(std::fs::read(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    decode(read_small(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 /// Parses a boolean flag value.
@@ -97,23 +101,47 @@ pub fn kubernetes_manifests(text: &str) -> Result<Vec<Value>, YamlError> {
 
 /// Describes a YAML error by position and cause, without quoting the input.
 pub fn place_in_yaml(error: &Error) -> String {
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "the other variants may quote values"
-    )]
+    let why = yaml_cause(error);
+    match error.location() {
+        Some(at) => format!("line {}, column {}: {why}", at.line(), at.column()),
+        None => why,
+    }
+}
+
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other variants may quote values"
+)]
+fn yaml_cause(error: &Error) -> String {
     let why = match error.without_snippet() {
+        Error::AliasError { error, .. } => return yaml_cause(error),
+        Error::Budget { breach, .. } => return exceeded_limit(breach),
+        Error::AliasReplayLimitExceeded { .. } | Error::AliasReplayStackDepthExceeded { .. } => {
+            TOO_MANY_ALIASES
+        }
         // One of the parser's messages ends with the unexpected character, which is removed.
         Error::ExternalMessage { msg, .. } => msg.split(": `").next().unwrap_or_default(),
         Error::DuplicateMappingKey { .. } => "duplicate key",
         Error::MultipleDocuments { .. } => "expected a single YAML document",
-        Error::Budget { .. } => "the input is too large or nested too deeply",
         Error::Eof { .. } => "unexpected end of input",
         _ => "invalid value or type",
     };
-    match error.location() {
-        Some(at) => format!("line {}, column {}: {why}", at.line(), at.column()),
-        None => why.to_owned(),
-    }
+    why.to_owned()
+}
+
+/// The parser stops at the first count that is above its limit.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "within the limit of a file's size, only aliases reach the other limits"
+)]
+fn exceeded_limit(breach: &BudgetBreach) -> String {
+    let (count, what) = match breach {
+        BudgetBreach::Depth { depth } => (depth, "levels of nesting"),
+        BudgetBreach::Nodes { nodes } => (nodes, "values, with aliases expanded"),
+        BudgetBreach::Documents { documents } => (documents, "documents"),
+        _ => return TOO_MANY_ALIASES.to_owned(),
+    };
+    format!("the input exceeds the limit of {} {what}", count - 1)
 }
 
 #[cfg(test)]
@@ -131,6 +159,24 @@ mod tests {
         }
         assert_eq!(yaml("---\n---\n"), Ok(Value::Null));
         assert!(yaml::<Value>("a: 1\n---\nb: 2").is_err());
+    }
+
+    #[test]
+    fn yaml_past_a_limit_is_refused_with_that_limit() {
+        let tenfold = |level: u32| {
+            let aliases = vec![format!("*a{}", level - 1); 10].join(",");
+            format!("a{level}: &a{level} [{aliases}]")
+        };
+        let levels: Vec<_> = (1..9).map(tenfold).collect();
+
+        for (text, limit) in [
+            ("- ".repeat(65), "limit of 64 levels of nesting"),
+            ("- a\n".repeat(250_000), "limit of 250000 values"),
+            (format!("a0: &a0 x\n{}", levels.join("\n")), "aliases"),
+        ] {
+            let why = yaml::<Value>(&text).unwrap_err().to_string();
+            assert!(why.contains(limit), "{why}");
+        }
     }
 
     #[test]

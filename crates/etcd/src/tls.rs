@@ -163,7 +163,7 @@ impl TlsConfig {
 }
 
 fn read_pem(flag: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|source| TlsError::Read {
+    druid_common::files::bounded::read_small(path).map_err(|source| TlsError::Read {
         flag,
         path: path.to_owned(),
         source,

@@ -4,10 +4,12 @@ mod objects_api;
 mod steps;
 
 use std::collections::BTreeMap;
-use std::io::{self, Read as _};
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use druid_common::files::bounded;
 use druid_objects::{ExportNotes, is_secret};
 use druid_util::lines::{Line, Lines};
 use druid_util::units::counted;
@@ -28,6 +30,9 @@ use crate::logic::recreate::manifest::Manifest;
 use crate::logic::recreate::plan::Plan;
 use crate::logic::recreate::problem::RecreateProblem;
 use crate::logic::recreate::report::{ObjectReport, ObjectResult, summary};
+
+/// An export of a whole cluster fits. All manifests are parsed before the first is created.
+const MAX_MANIFEST_MIB: u64 = 2048;
 
 const EXIT_INCOMPLETE: u8 = 2;
 
@@ -134,12 +139,11 @@ async fn check_notes(
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    if path != Path::new("-") {
-        return druid_common::text::read(path);
-    }
-
-    let mut bytes = Vec::new();
-    io::stdin().read_to_end(&mut bytes)?;
+    let bytes = if path == Path::new("-") {
+        bounded::read(io::stdin(), MAX_MANIFEST_MIB)?
+    } else {
+        bounded::read(File::open(path)?, MAX_MANIFEST_MIB)?
+    };
     druid_util::text::decode(bytes).map_err(io::Error::other)
 }
 

@@ -85,7 +85,9 @@ impl<'a> Decoder<'a> {
     fn message(&mut self, message: &Message, encoded: &[u8]) -> Result<Value> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
-            return Err(ObjectProblem::malformed("it is nested too deeply"));
+            return Err(ObjectProblem::malformed(format_args!(
+                "it is nested deeper than the limit of {MAX_DEPTH} levels"
+            )));
         }
         self.budget.charge_map()?;
 

@@ -329,10 +329,12 @@ fn stamps(access: &Kubeconfig) -> Vec<Option<Stamp>> {
 fn bytes_of(given: &DataOrFile) -> Result<Vec<u8>, ApiError> {
     match given {
         DataOrFile::Inline(bytes) => Ok(bytes.clone()),
-        DataOrFile::File(path) => std::fs::read(path).map_err(|source| ApiError::Read {
-            path: path.clone(),
-            source,
-        }),
+        DataOrFile::File(path) => {
+            druid_common::files::bounded::read_small(path).map_err(|source| ApiError::Read {
+                path: path.clone(),
+                source,
+            })
+        }
     }
 }
 

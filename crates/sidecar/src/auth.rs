@@ -82,7 +82,10 @@ impl AuthArgs {
         let read = |name: &str| {
             Some((
                 name.to_owned(),
-                Password::parse(std::fs::read(directory.join(name)).ok()?).ok()?,
+                Password::parse(
+                    druid_common::files::bounded::read_small(&directory.join(name)).ok()?,
+                )
+                .ok()?,
             ))
         };
         Some([OWN_USER, ROOT].into_iter().filter_map(read).collect())

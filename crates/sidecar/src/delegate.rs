@@ -188,7 +188,7 @@ impl Delegate {
             ca.push(b'\n');
         }
         let read = |path: &PathBuf| {
-            std::fs::read(path).map_err(|source| HttpError::Read {
+            druid_common::files::bounded::read_small(path).map_err(|source| HttpError::Read {
                 path: path.clone(),
                 source,
             })

@@ -13,6 +13,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::sign::SingleCertAndKey;
 
 use super::RouteError;
+use crate::files::bounded::read_small;
 use crate::web::certificates::{self, certificates, identity};
 
 /// A kubeconfig has each PEM file either in base64, which takes precedence, or as a path.
@@ -20,7 +21,7 @@ fn load(data: Option<&str>, path: Option<&str>) -> Result<Vec<u8>, LoadDataError
     match (data, path) {
         (Some(data), _) => STANDARD.decode(data).map_err(LoadDataError::DecodeBase64),
         (None, Some(path)) => {
-            std::fs::read(path).map_err(|error| LoadDataError::ReadFile(error, path.into()))
+            read_small(path.as_ref()).map_err(|error| LoadDataError::ReadFile(error, path.into()))
         }
         (None, None) => Err(LoadDataError::NoBase64DataOrFile),
     }

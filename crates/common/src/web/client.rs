@@ -110,7 +110,7 @@ impl fmt::Debug for Trust {
 impl Trust {
     /// Trusts the certificates of a file.
     pub fn of_file(path: &std::path::Path) -> Result<Self, HttpError> {
-        let ca = std::fs::read(path).map_err(|source| HttpError::Read {
+        let ca = crate::files::bounded::read_small(path).map_err(|source| HttpError::Read {
             path: path.to_owned(),
             source,
         })?;

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -23,7 +23,6 @@ use super::key_error::KeyError;
 /// The first line of an age file.
 pub(crate) const MAGIC: &[u8] = b"age-encryption.org/v1\n";
 
-const MAX_FILE_BYTES: u64 = 1 << 20;
 const IDENTITY_PREFIX: &str = "AGE-SECRET-KEY-";
 /// Separates the HMAC key from other uses of an identity. It is part of the stored format.
 const WRITER_KEY_LABEL: &[u8] = b"druid.gardener.cloud/backup-writer/v1";
@@ -250,10 +249,8 @@ impl Identity {
 
 impl KeyFile {
     fn read(path: PathBuf) -> Result<Self, KeyError> {
-        let mut bytes = Vec::new();
-        let read = File::open(&path).and_then(|it| it.take(MAX_FILE_BYTES).read_to_end(&mut bytes));
-        match read {
-            Ok(_) => Ok(Self { path, bytes }),
+        match druid_common::files::bounded::read_small(&path) {
+            Ok(bytes) => Ok(Self { path, bytes }),
             Err(error) => Err(unreadable(&path, &error)),
         }
     }

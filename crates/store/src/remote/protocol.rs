@@ -183,9 +183,9 @@ pub(super) async fn paginate(
     while let Some(cursor) = read(&http.send(call).await?)? {
         call = first.clone().query(&cursor);
         if !cursors.insert(cursor) || cursors.len() > MAX_PAGES {
-            return Err(ErrorKind::NoListing(
-                "the pagination does not end".to_owned(),
-            ));
+            return Err(ErrorKind::NoListing(format!(
+                "the pagination repeats a page, or exceeds the limit of {MAX_PAGES} pages"
+            )));
         }
     }
     Ok(())

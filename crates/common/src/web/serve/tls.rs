@@ -1,7 +1,6 @@
 //! Server certificates that rotate without a restart: reloaded when their files change, or received over a channel.
 
 use std::fmt;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -146,7 +145,7 @@ impl Paths {
 
     fn load(&self) -> Result<Acceptor, CertificateError> {
         let read = |path: &Path| {
-            fs::read(path).map_err(|source| CertificateError::Read {
+            crate::files::bounded::read_small(path).map_err(|source| CertificateError::Read {
                 path: path.to_owned(),
                 source,
             })
