@@ -108,6 +108,8 @@ pub(crate) struct Rehearsal {
     filled: Option<Filled>,
     /// Whether the prefilled data was read after the last pass.
     is_fill_verified: bool,
+    /// The figure of the progress line. Like the report's, it covers only the passes.
+    longest_gap_ms: u64,
     source: Option<Source>,
     warnings: Vec<Problem>,
     /// The cluster's current version.
@@ -315,6 +317,7 @@ async fn prepare(
         evidence: None,
         filled,
         is_fill_verified: false,
+        longest_gap_ms: 0,
         source,
         warnings,
         runs,
@@ -502,15 +505,17 @@ impl Rehearsal {
         Ok(())
     }
 
-    fn show_counters(&self) {
+    fn show_counters(&mut self) {
         let Some(load) = &self.load else { return };
         let now = load.progress();
         if now.acknowledged == 0 {
             return;
         }
+
+        self.longest_gap_ms = self.longest_gap_ms.max(now.longest_gap_us.div_ceil(1000));
         self.ui.counters(Counters {
             acknowledged: now.acknowledged,
-            longest_gap_ms: now.longest_gap_us.div_ceil(1000),
+            longest_gap_ms: self.longest_gap_ms,
             events: now.events,
         });
     }
@@ -554,6 +559,10 @@ impl Rehearsal {
             self.evict_page_cache().await?;
         }
         self.is_fill_verified = false;
+        if let Some(load) = &self.load {
+            load.reset_longest_gap();
+        }
+
         let end = if self.args.naive_roll {
             self.naive_pass(pass, to).await?
         } else {

@@ -276,6 +276,11 @@ impl Load {
             .counters(self.now(), self.shared.roster.up())
     }
 
+    /// Makes [`Self::progress`] forget the write gaps that have ended.
+    pub(crate) fn reset_longest_gap(&self) {
+        self.shared.log.reset_longest_gap();
+    }
+
     /// Waits for as many writes as the writers attempt in `period`, so that a busy machine yields the same evidence.
     pub(crate) async fn warm_up(&self, period: Duration) {
         let spec = &self.shared.spec;

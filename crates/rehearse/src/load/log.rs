@@ -30,7 +30,7 @@ pub(crate) struct Counters {
     pub(crate) members_up: usize,
     /// The latency of the last acknowledged write, in microseconds.
     pub(crate) write_latency_us: u64,
-    /// The longest write gap so far, including an open gap, in microseconds.
+    /// The longest write gap since the last reset, including an open gap, in microseconds.
     pub(crate) longest_gap_us: u64,
 }
 
@@ -207,6 +207,10 @@ impl Log {
             members_up,
             longest_gap_us: inner.longest_gap_until(now) / 1_000,
         }
+    }
+
+    pub(super) fn reset_longest_gap(&self) {
+        self.lock().longest_gap = 0;
     }
 
     /// Returns the record so far. In-flight operations have no response yet.
