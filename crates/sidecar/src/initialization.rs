@@ -148,8 +148,8 @@ pub(crate) struct Initializer {
     pub(crate) writer: Option<String>,
     /// Whether a restore or a rejoin waits for the member Lease.
     pub(crate) requires_lease: bool,
-    /// Whether `--service-endpoints` is set.
-    pub(crate) has_client_service: bool,
+    /// Empty if no Service leads to the members.
+    pub(crate) service_endpoints: Vec<String>,
     pub(crate) accept_empty_store: bool,
     /// `druid initialize --accept-loss`.
     pub(crate) accepts_loss: bool,

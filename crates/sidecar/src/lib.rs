@@ -329,7 +329,7 @@ impl Prepared {
             snapshot_leases: snapshot_leases(args),
             // Only the pods of a StatefulSet have a Service.
             requires_lease: args.enable_member_lease_renewal && !args.service_endpoints.is_empty(),
-            has_client_service: !args.service_endpoints.is_empty(),
+            service_endpoints: args.service_endpoints.clone(),
             accept_empty_store: args.accept_empty_store,
             accepts_loss: args.accept_loss,
         }));

@@ -38,7 +38,7 @@ impl Initializer {
     pub(super) fn addresses(&self, config: &MemberConfig, shared: Option<&Shared>) -> Addresses {
         let configured = config.file.all_client_urls();
         let mut additional = shared.map_or_default(Shared::client_urls);
-        if config.file.is_discovered() || !self.has_client_service {
+        if config.file.is_discovered() || self.service_endpoints.is_empty() {
             additional.extend_from_slice(&configured);
         }
         Addresses {
