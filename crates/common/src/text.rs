@@ -171,7 +171,7 @@ mod tests {
 
         for (text, limit) in [
             ("- ".repeat(65), "limit of 64 levels of nesting"),
-            ("- a\n".repeat(250_000), "limit of 250000 values"),
+            ("---\na\n".repeat(1025), "limit of 1024 documents"),
             (format!("a0: &a0 x\n{}", levels.join("\n")), "aliases"),
         ] {
             let why = yaml::<Value>(&text).unwrap_err().to_string();

@@ -128,3 +128,46 @@ fn start_at(event: &Event<'_>, mark: DeletionMark) -> DeletionStart {
         may_be_earlier,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use druid_etcd_format::Revision;
+
+    use super::*;
+
+    const TERMINATING: &[u8] = br#"{"apiVersion":"v1","kind":"Pod","metadata":{"deletionTimestamp":"2020-01-01T00:00:00Z"}}"#;
+
+    fn event<'a>(key: &'a str, revision: i64, value: Option<&'a [u8]>) -> Event<'a> {
+        let put = |value| Change::Put {
+            created: Revision::FIRST,
+            version: 1,
+            value,
+            lease: 0,
+            lease_ttl: None,
+        };
+        Event {
+            key: key.as_bytes(),
+            revision: Revision::new(revision).unwrap(),
+            change: value.map_or(Change::Delete, put),
+            time: Timestamp::UNIX_EPOCH,
+            is_late: false,
+        }
+    }
+
+    #[test]
+    fn rollback_returns_to_the_last_commit() {
+        let (prefixes, keys) = (Prefixes::new(&[]), EncryptionKeys::default());
+        let mut pending = PendingDeletions::new(&prefixes, &keys);
+        pending.apply(&event("/a", 2, Some(TERMINATING)));
+        pending.commit();
+
+        pending.apply(&event("/a", 3, None));
+        pending.apply(&event("/a", 4, Some(TERMINATING)));
+        pending.apply(&event("/b", 5, Some(TERMINATING)));
+        pending.roll_back();
+
+        let start = pending.apply(&event("/a", 6, None));
+        assert_eq!(start.unwrap().revision.get(), 2);
+        assert!(pending.apply(&event("/b", 7, None)).is_none());
+    }
+}

@@ -208,6 +208,18 @@ fn ranges_start_at_full_snapshots_and_end_at_gaps() {
 }
 
 #[test]
+fn all_overlaps_of_a_chain_are_requested_in_one_step() {
+    let overlapping = [
+        "Incr-00000105-00000115-25.gz",
+        "Incr-00000116-00000125-35.gz",
+    ];
+    let listing = listing(&[FULL, A, B, C, overlapping[0], overlapping[1]]);
+
+    let requested = pending_comparisons(&listing, &ReadSoFar::default());
+    assert_eq!(requested.unwrap().len(), 4);
+}
+
+#[test]
 fn ordinary_chain_needs_no_comparison() {
     assert_eq!(
         pending_comparisons(&listing(&[FULL, A, B, NEXT, C]), &ReadSoFar::default()),

@@ -115,3 +115,51 @@ impl RowVisitor for Indexer<'_> {
         self.changes.push(record.key, &change)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use druid_etcd_format::Revision;
+
+    use super::*;
+    use crate::restore::progress::Unobserved;
+
+    #[test]
+    fn forgotten_keys_still_get_their_later_changes() {
+        let temp_dir = std::env::temp_dir();
+        let by_value = |record: &KeyValue<'_>| Keep::value_if(record.value.starts_with(b"wanted"));
+        let mut indexer = Indexer::new(&by_value, &temp_dir).unwrap();
+
+        let mut revision = Revision::FIRST;
+        let mut change = |key: &str, value: &str| {
+            revision = revision.next();
+            let record = KeyValue {
+                key: key.as_bytes(),
+                value: value.as_bytes(),
+                ..KeyValue::default()
+            };
+            let row = RowKey::new(revision, 0, value.is_empty());
+            indexer.visit(row, &record).unwrap();
+        };
+        change("changed", "wanted");
+        change("deleted", "wanted");
+        change("other", "unwanted");
+        for number in 0..MAX_RECENT_KEYS {
+            change(&number.to_string(), "wanted");
+        }
+        change("changed", "wanted again");
+        change("deleted", "");
+        change("other", "");
+
+        let (index, records) = indexer.finish(&Unobserved).unwrap();
+        let state = |key: &str| index.get(key.as_bytes()).unwrap();
+        assert!(!state("deleted").unwrap().lifecycle.exists());
+        assert!(state("other").is_none());
+
+        let Some(KeptValue::Record(slot)) = state("changed").unwrap().value else {
+            panic!("the value was not kept");
+        };
+        let mut buffer = Vec::new();
+        let record = records.read(slot, &mut buffer).unwrap();
+        assert_eq!(record.value, b"wanted again");
+    }
+}

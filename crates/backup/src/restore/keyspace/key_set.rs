@@ -1,14 +1,9 @@
 //! Identifies keys and values by their digests, whose size does not depend on theirs.
 
-use druid_util::sha256::Sha256;
+pub(super) use druid_etcd_format::offline_hash::short_digest as digest;
 
 /// The first half of a SHA-256.
 pub(super) type Digest = [u8; 16];
-
-pub(super) fn digest(bytes: &[u8]) -> Digest {
-    let full = Sha256::digest(bytes);
-    std::array::from_fn(|index| full[index])
-}
 
 /// A set that needs 16 bytes per key, and cannot list its keys.
 #[derive(Debug)]
