@@ -5,6 +5,7 @@ mod cpu_limit;
 mod data;
 mod etcd;
 pub(crate) mod fleet;
+pub(crate) mod growth;
 mod measure;
 pub(crate) mod operator;
 pub(crate) mod outage;
@@ -45,7 +46,7 @@ fn members() -> RangedU64ValueParser<usize> {
 /// Sends a GET request to a local port, accepting gzip as Prometheus does. Returns the raw headers and body.
 fn get(port: u16, path: &str) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-    stream.set_read_timeout(Some(Duration::from_secs(20)))?;
+    stream.set_read_timeout(Some(Duration::from_mins(2)))?;
     let headers = "Host: d\r\nAccept-Encoding: gzip\r\nConnection: close";
     write!(stream, "GET /{path} HTTP/1.1\r\n{headers}\r\n\r\n")?;
     let mut answer = Vec::new();

@@ -65,6 +65,12 @@ enum Bench {
     /// Also runs the workloads that etcd-backup-restore was measured with. Builds etcdctl and etcdutl with Go, and installs
     /// Debian's age. Takes one to three hours and 50 GB of disk; `--mib 1024` takes a quarter of that time. Prints tables for BENCHMARKS.md.
     Backup(bench::backup::Backup),
+    /// Measure how CPU time and memory grow with ten times the input
+    ///
+    /// Runs each command that reads a store, and each route of the sidecar, on generated stores of two sizes along each axis. Then
+    /// runs the plugin on 100 and 1,000 Etcds, which requires root. Takes about ten minutes and 3 GB of disk. Prints every
+    /// measurement, and a summary for BENCHMARKS.md.
+    Growth(bench::growth::Growth),
     /// Measure how long a restore task and a recovery from quorum loss keep clients from writing
     ///
     /// Uses the local cluster (`cargo xtask cluster up`), which must have no Etcd. The peer is `etcdutl snapshot restore` and
@@ -95,6 +101,9 @@ fn main() -> ExitCode {
         Task::Bench {
             what: Bench::Backup(options),
         } => bench::backup::run(&options),
+        Task::Bench {
+            what: Bench::Growth(options),
+        } => bench::growth::run(&options),
         Task::Bench {
             what: Bench::Outage(options),
         } => bench::outage::run(&options),

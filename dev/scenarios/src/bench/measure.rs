@@ -21,6 +21,11 @@ pub(super) struct Cost {
 impl Cost {
     /// Runs a command to completion. Its output is shown only if it fails.
     pub(super) fn of(command: &mut Command) -> Result<Self> {
+        Self::with_exit_codes(command, &[0])
+    }
+
+    /// Like [`Self::of`], for a command that reports its findings in the exit code.
+    pub(super) fn with_exit_codes(command: &mut Command, expected: &[i32]) -> Result<Self> {
         let mut log = tempfile::tempfile()?;
         let began = Instant::now();
         let mut child = Process::start(command.stdout(Stdio::null()).stderr(log.try_clone()?))?;
@@ -35,7 +40,7 @@ impl Cost {
             std::thread::sleep(POLL_INTERVAL);
         };
         let took = began.elapsed();
-        if status.success() {
+        if status.code().is_some_and(|code| expected.contains(&code)) {
             return Ok(Self {
                 took,
                 cpu,
@@ -46,6 +51,32 @@ impl Cost {
         log.rewind()?;
         log.read_to_string(&mut text)?;
         Err(format!("`{}` ended with {status}: {text}", command::line(command)).into())
+    }
+
+    /// Measures what a running process uses during `work`.
+    pub(super) fn during(
+        process: &Process,
+        work: impl FnOnce() -> std::io::Result<()> + Send,
+    ) -> Result<Self> {
+        let began = Instant::now();
+        let cpu_before = process.cpu_seconds();
+        let mut anonymous_kib = process.kib("RssAnon");
+
+        let finished = std::thread::scope(|scope| {
+            let worker = scope.spawn(work);
+            while !worker.is_finished() {
+                std::thread::sleep(POLL_INTERVAL);
+                anonymous_kib = anonymous_kib.max(process.kib("RssAnon"));
+            }
+            worker.join()
+        });
+        finished.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+
+        Ok(Self {
+            took: began.elapsed(),
+            cpu: Duration::from_secs_f64(process.cpu_seconds() - cpu_before),
+            anonymous_kib,
+        })
     }
 
     /// Returns the median durations and the highest memory usage.

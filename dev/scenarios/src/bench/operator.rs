@@ -62,9 +62,9 @@ pub(crate) fn run(options: &Operator) -> Result<ExitCode, Box<dyn std::error::Er
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns a configuration in which every upgrade waits for a slot.
+/// Returns a configuration in which new Etcds start on 3.4, and every upgrade waits for a slot.
 fn without_slots() -> Value {
-    json!({ "controllers": { "etcd": { "maxConcurrentUpgrades": 0 } } })
+    json!({ "featureGates": { "UpgradeEtcdVersion": false }, "controllers": { "etcd": { "maxConcurrentUpgrades": 0 } } })
 }
 
 /// Creates all Etcds before the simulated nodes start and compete for CPU.

@@ -114,6 +114,11 @@ impl Bench {
         Leases::new(&self.client, &self.clusters)
     }
 
+    /// Returns the configuration file of the operator that was started last.
+    pub(super) fn operator_config(&self) -> PathBuf {
+        self.dir.join("operator.yaml")
+    }
+
     /// Starts `druid` as the operator, with these sections in its configuration. Its log goes to standard error if
     /// `DRUID_BENCH_LOG` is set.
     pub(super) fn start_operator(
@@ -128,7 +133,7 @@ impl Bench {
         config["leaderElection"] = json!({ "enabled": true });
         config["server"] = json!({ "metrics": { "port": METRICS_PORT } });
         config["controllers"]["etcd"]["enableEtcdSpecAutoReconcile"] = json!(true);
-        let path = self.dir.join("operator.yaml");
+        let path = self.operator_config();
         std::fs::write(&path, config.to_string())
             .map_err(|it| FleetError::Io("the operator's configuration", it))?;
         if std::env::var_os("DRUID_BENCH_LOG").is_none() {
