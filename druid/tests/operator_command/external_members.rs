@@ -121,6 +121,15 @@ fn lose_data(member: &mut Pod) {
     fs::remove_dir_all(member.data_dir()).unwrap();
 }
 
+fn make_leader(member: &Pod, other: &Pod) {
+    let status = call(member, "/v3/maintenance/status", &json!({}));
+    let id = &status["header"]["member_id"];
+    if status["leader"] != *id {
+        let request = json!({ "targetID": id });
+        call(other, "/v3/maintenance/transfer-leadership", &request);
+    }
+}
+
 fn member_names(member: &Pod) -> Vec<String> {
     let list = call(member, "/v3/cluster/member/list", &json!({}));
     let members = list["members"].as_array().unwrap().iter();
@@ -184,7 +193,7 @@ fn member_is_removed_when_its_address_leaves_the_spec() {
     etcd.await_leases(&[0, 2]);
 
     // The leader leaves while it runs.
-    assert!(etcd.pods.members[0].leads());
+    make_leader(&etcd.pods.members[0], &etcd.pods.members[2]);
     etcd.set_addresses(&[2]);
     etcd.await_leases(&[2]);
 
