@@ -44,7 +44,7 @@ impl ExternalEtcd {
         let cluster = &etcd.cluster;
         let user = json!({ "token": cluster.token(namespace, "a") });
         for member in &mut etcd.pods.members {
-            member.namespace = namespace.to_owned();
+            namespace.clone_into(&mut member.namespace);
             member.kubeconfig = Some(kubeconfig(cluster, &member.home, cluster.server(), &user));
             member.server_args.extend([
                 "--enable-member-lease-renewal=true".to_owned(),

@@ -64,7 +64,10 @@ impl Axis {
             Self::Deltas => (1..size).try_for_each(|number| store.write([terminating(number)]))?,
             Self::OverlappingDeltas => store.write_overlapping((1..size).map(object))?,
             Self::FullSnapshots => (1..size).try_for_each(|_| store.full_snapshot_after_gap())?,
-            Self::Timelines => (1..size).try_for_each(|_| store.start_timeline())?,
+            Self::Timelines => (1..size).try_for_each(|_| {
+                store.start_timeline()?;
+                store.write([object(1)])
+            })?,
         }
 
         // The data is then read from a full snapshot by a restore, and from the deltas by a history.
@@ -99,7 +102,7 @@ fn config_map(number: u64, deleted: Option<&str>, data: &str) -> Put {
     }
 }
 
-pub(super) fn object(number: u64) -> Put {
+fn object(number: u64) -> Put {
     config_map(number, None, "")
 }
 

@@ -16,7 +16,6 @@ use druid_etcd_format::mvcc::{KeyValue, RowKey, bucket, meta};
 use jiff::{SignedDuration, Timestamp};
 use sha2::{Digest as _, Sha256};
 
-use super::shapes::object;
 use crate::bench::Result;
 
 /// The default size at which a snapshotter stores a delta.
@@ -128,8 +127,7 @@ impl Store {
         self.timelines.push(timeline);
 
         self.revision = first;
-        self.full_snapshot()?;
-        self.write([object(1)])
+        self.full_snapshot()
     }
 
     fn apply<'a>(&mut self, put: &'a Put) -> Event<'a> {
